@@ -36,8 +36,8 @@ SOURCES = Cargo.toml Cargo.lock $(shell find host guest-sdk guests wit -type f \
 
 .PHONY: run build guests host faults test test-all slow compile lint check-pure unit simulate conformance-guests
 .PHONY: plain-guests app-guests sdks integration docs nodes tools quick release-check upgrade-test soak libraries fuzz
-.PHONY: forum forum-in-rust scale bench measure costs costs-baseline pgo dist dist-check install-check clean
-.PHONY: check check-changes times macos-check workflow-check
+.PHONY: scale bench measure costs costs-baseline pgo dist dist-check install-check clean
+.PHONY: forum forum-in-rust check check-changes times macos-check workflow-check
 
 run: plain-guests
 	@echo "== target/debug/host, a quick build; for production and benchmarks use \`make build\`"

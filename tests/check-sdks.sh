@@ -27,7 +27,9 @@ python() {
       PYTHONPATH=$sdk:src pytest --quiet -p no:cacheprovider --ignore tests/test_real_node.py
     )
   done
-  for folder in tests/libraries tests/clients; do
+  local forum=host/benches/forum
+  MYPYPATH=$sdk:$bindings mypy --strict --follow-imports=silent $forum/python/src
+  for folder in tests/libraries tests/clients $forum/python/src $forum/fastapi; do
     (
       cd "$folder"
       ruff format --quiet --check --config "$sdk/pyproject.toml" .
@@ -46,9 +48,11 @@ typescript() {
     tests/conformance/guests/typescript-parity; do
     (cd "$project" && npm run --silent lint && npm test --silent)
   done
+  (cd host/benches/forum/typescript && npm run --silent lint)
   local modules=$root/guest-sdk/typescript/node_modules
   NODE_PATH=$modules "$modules/.bin/eslint" --config tests/libraries/eslint.config.cjs \
-    --ignore-pattern tests/libraries/typescript tests/libraries tests/clients host/benches/{wallet,bullmq}
+    --ignore-pattern tests/libraries/typescript tests/libraries tests/clients \
+    host/benches/{wallet,bullmq,forum/node}
 }
 
 # check LANGUAGE TOOL: an installation that failed has been reported, and fails only in CI.

@@ -184,7 +184,7 @@ fn cached_routes_agree_through_deploys_restores_and_failovers() {
     first.must(&["service", "set", "parity", "--history", "1h"]);
     let mut clients = Clients::new(first);
     (0..20).for_each(|_| clients.write(&nodes));
-    let history = first.must(&["--json", "entity", "history", "parity", "wall:a"]);
+    let history = first.must(&["--format=json", "entity", "history", "parity", "wall:a"]);
     let history: Value = serde_json::from_str(&history).unwrap();
     clients.compare(&nodes);
     first.must(&["backup", "create", arg(&backup.path())]);
@@ -201,7 +201,8 @@ fn cached_routes_agree_through_deploys_restores_and_failovers() {
         moment,
     ];
     clients.compare_across(&nodes, || drop(first.must(&undo)));
-    let restore = ["backup", "restore", arg(&backup.path()), "--yes"];
+    let folder = backup.path();
+    let restore = ["backup", "restore", arg(&folder), "--yes"];
     clients.compare_across(&nodes, || drop(first.must(&restore)));
     clients.compare_across(&nodes, || {
         first.must(&["guest", "upgrade", arg(&new), "--soak", "0s", "--wait"]);

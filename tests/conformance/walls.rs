@@ -36,7 +36,7 @@ fn routes_to_commands(site: &Site) {
     assert_eq!(site.get("/walls/w/pins/2").status, 404);
     assert_eq!(pin(site, "one", "").0, 422);
     assert_eq!(site.send("POST /walls/w/pins/2", "{}").status, 422);
-    assert_eq!(site.call("parity/LOOK", &json!(["wall:w", 1])).status, 404);
+    assert_eq!(site.call("parity/PEEK", &json!(["wall:w", 1])).status, 404);
 
     let keyed = site.with("idempotency-key", "pin");
     assert_eq!(pin(&keyed, "2", "b"), (200, "2".into()));

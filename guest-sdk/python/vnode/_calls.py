@@ -20,7 +20,9 @@ C = TypeVar("C", bound=Call)
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 
-_NO_PROCEDURE = "only a procedure or a route can await a call; a workflow passes it to workflow.step"
+_NO_PROCEDURE = (
+    "only a procedure or a route can await a call; a workflow passes it to workflow.step"
+)
 
 in_event_loop: Callable[[Awaitable[Any], "ProcedureRun[Any]"], Awaitable[Any]] | None = None
 """Wraps each procedure of a guest that uses asyncio."""

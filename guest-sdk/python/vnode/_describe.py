@@ -72,7 +72,8 @@ def _of_call(app: App, name: str, schema_of: Callable[[Codec], Schema]) -> Types
                     schema["default"] = codec.dump(default)
     if name in app.prefixes:
         prefix = re.sub(r"[\\^$.|?*+()\[\]{}]", r"\\\g<0>", app.prefixes[name])
-        parameters.insert(0, ("key", {"type": "string", "pattern": f"^{prefix}"}))
+        single = {"x-single": True} if app.prefixes[name] in app.singletons else {}
+        parameters.insert(0, ("key", {"type": "string", "pattern": f"^{prefix}", **single}))
     reply = {"type": "boolean"} if name in app.workflows else schema_of(signature.result)
     return Types(parameters, reply)
 

@@ -20,8 +20,8 @@ from typing import (
 from uuid import UUID
 
 from . import _codecs as codecs
-from ._compiled import conversions_of
 from ._codecs import Codec, Mismatch, Within
+from ._compiled import conversions_of
 from ._pydantic import Validated, is_pydantic
 
 _SUPPORTED = (

@@ -138,6 +138,8 @@ class App(Service):
         self.signatures: dict[str, Signature] = {}
         self.prefixes: dict[str, str] = {}
         """The key prefix of each command of an entity."""
+        self.singletons: set[str] = set()
+        """The prefixes that are whole keys."""
         self._error_page: ErrorPage | None = None
         self.get: _DeclareRoute = partial(self.route, "GET")
         self.post: _DeclareRoute = partial(self.route, "POST")
@@ -158,6 +160,8 @@ class App(Service):
             if not issubclass(entity, Entity):
                 raise TypeError(f"{entity.__name__} must derive from Entity[str] or the like")
             entity._declare(prefix, namespace)
+            if issubclass(entity, Singleton):
+                self.singletons.add(prefix)
             bases = reversed(inspect.getmro(entity))
             for method in {k: v for base in bases for k, v in vars(base).items()}.values():
                 if isinstance(method, Method):

@@ -128,7 +128,8 @@ macro_rules! entity {
                     policies: &[$(
                         Policy::of($crate::entity!(@command $name)) $($($(.$read())*)?)? $($($(.$write())*)?)?
                             .typed($crate::describe_types!(
-                                [$prefix] ($($arg: $type),*) -> <$result as values::Returns>::Value
+                                [$prefix, <$entity as Entity>::KEY_EXAMPLE]
+                                ($($arg: $type),*) -> <$result as values::Returns>::Value
                             ))
                     ),+],
                     handlers: &[$(|command| {

@@ -92,14 +92,17 @@ pub const fn arity(parameters: usize, optional: usize) -> i32 {
     if optional == 0 { words } else { -words }
 }
 
-/// The schema of an entity's key.
-pub fn key(prefix: &str) -> String {
+/// The schema of an entity's key. The example is the prefix if there is only one such entity.
+pub fn key(prefix: &str, example: &str) -> String {
     let mut pattern = String::from("^");
     for letter in prefix.chars() {
         pattern.extend(r"\^$.|?*+()[]{}".contains(letter).then_some('\\'));
         pattern.push(letter);
     }
-    json!({"type": "string", "pattern": pattern}).to_string()
+    match prefix == example {
+        true => json!({"type": "string", "pattern": pattern, "x-single": true}).to_string(),
+        false => json!({"type": "string", "pattern": pattern}).to_string(),
+    }
 }
 
 /// Describes a route, and adds a parameter `?NAME` for each field of its query.
@@ -127,12 +130,12 @@ pub fn with_query<Query: JsonSchema>(
 #[doc(hidden)]
 #[macro_export]
 macro_rules! describe_types {
-    ($([$prefix:literal])? ($($arg:ident: $type:ty),*) -> $reply:ty) => {
+    ($([$prefix:literal, $example:expr])? ($($arg:ident: $type:ty),*) -> $reply:ty) => {
         |generator| {
             #[allow(unused_imports, reason = "each type needs only one of the traits")]
             use $crate::app::types::{Known as _, Of, Unknown as _};
             let parameters = vec![
-                $(("key", $crate::app::types::key($prefix)),)?
+                $(("key", $crate::app::types::key($prefix, $example)),)?
                 $((stringify!($arg), (&&Of::<$type>::NEW).schema(generator)),)*
             ];
             (parameters, (&&Of::<$reply>::NEW).schema(generator))

@@ -83,7 +83,8 @@ impl Table<'_, '_> {
     }
 
     /// Finds the records that are in the way of these, with one question to the guest. Also returns
-    /// how many of the rows it has looked at, which is fewer if the guest would have too much to read.
+    /// how many of the rows it has looked at, which is fewer if the guest would have too much to
+    /// read.
     pub(crate) fn occupants(
         &mut self,
         rows: &[Row],

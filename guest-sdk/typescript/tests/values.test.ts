@@ -3,7 +3,7 @@ import { test } from 'node:test';
 
 import * as z from 'zod';
 
-import { readJson, writeJson } from '../src/app/native.ts';
+import { parseJson, writeJson } from '../src/app/native.ts';
 import { decodeArgument, decodeReply, encodeArgument, encodeReply } from '../src/app/values.ts';
 import { fromText } from '../src/binary.ts';
 import { app, entity, procedure, Response, route, workflow, type Schema } from '../src/index.ts';
@@ -80,7 +80,7 @@ test('a value that would change is refused', () => {
 test('a union never takes text for bytes or a date', () => {
   const either = z.union([Bytes, z.date(), z.string()]);
   for (const text of ['abcd', '1970-01-01T00:00:00Z']) {
-    assert.equal(readJson(either, writeJson(either, text)), text);
+    assert.equal(parseJson(either, writeJson(either, text)), text);
   }
   assert.throws(() => writeJson(either, Uint8Array.of(1)), /cannot tell these bytes/);
   assert.throws(() => encodeArgument('a', z.array(either), []), /cannot tell bytes or a date/);

@@ -19,7 +19,8 @@ pub trait Policy: Sync {
     fn secret(&self, name: &str) -> Result<String, String>;
 }
 
-/// The policy for the host's own requests. It allows the URLs that pass a check, and has no secrets.
+/// The policy for the host's own requests. It allows the URLs that pass a check, and has no
+/// secrets.
 pub struct WithoutSecrets(pub fn(&str) -> bool);
 
 impl Policy for WithoutSecrets {

@@ -40,8 +40,8 @@ pub enum Task {
         /// Its error.
         error: Vec<u8>,
     },
-    /// Commit, if the [versions](Commit::take_stamps) are unchanged. With a [note](Commit::note), do
-    /// so at the anchor.
+    /// Commit, if the [versions](Commit::take_stamps) are unchanged. With a [note](Commit::note),
+    /// do so at the anchor.
     Commit,
     /// Make this error of a command the outcome at the anchor, unless that has one.
     Refuse(Vec<u8>),
@@ -290,8 +290,8 @@ fn uncertain(error: &[u8]) -> Vec<u8> {
 
 fn too_many_reads() -> Vec<u8> {
     let why = format!(
-        "the transaction cannot cover the procedure's reads, because they exceed {CALLS_MAX}; split \
-         it"
+        "the transaction cannot cover the procedure's reads, because they exceed {CALLS_MAX}; \
+         split it"
     );
     Fault::new(Code::Err, why).to_reply()
 }

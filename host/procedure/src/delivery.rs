@@ -78,8 +78,8 @@ impl Delivery {
 /// Gives each write of a procedure the same token `T` in every attempt of its client.
 ///
 /// A token derives from the command and its key, which `W` identifies, and from how often the
-/// procedure has sent that pair. It does not depend on the other calls, because a client's retry may
-/// read newer state and take another path to the same write.
+/// procedure has sent that pair. It does not depend on the other calls, because a client's retry
+/// may read newer state and take another path to the same write.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Tokens<W, T> {
     counts: BTreeMap<W, u32>,
@@ -105,7 +105,8 @@ impl<W: Ord, T> Tokens<W, T> {
     }
 
     /// Notes the result of a write. If the guest repeats one that has failed in the host, that must
-    /// get the same token. Otherwise a client's retry, in which the first succeeds, would apply both.
+    /// get the same token. Otherwise a client's retry, in which the first succeeds, would apply
+    /// both.
     pub fn note_result(&mut self, call: impl FnOnce() -> u64, token: T, result: &[u8]) {
         if applies(Rule::ReuseToken) && Fault::of_reply(result).is_some_and(|one| one.is_unkept()) {
             self.unspent.entry(call()).or_default().push(token);

@@ -248,8 +248,8 @@ impl Engine {
         self.open.iter_mut().for_each(|one| one.forget_checkpoint());
     }
 
-    /// The time since the start at which the driver must call [`on_alarm`](Self::on_alarm), whatever
-    /// it is doing then.
+    /// The time since the start at which the driver must call [`on_alarm`](Self::on_alarm),
+    /// whatever it is doing then.
     pub fn alarm(&self) -> Duration {
         self.timer.alarm()
     }

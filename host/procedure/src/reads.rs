@@ -76,8 +76,8 @@ impl<S: Copy + PartialEq> Reads<S> {
         (note.reads.get(&read).cloned()).filter(|_| applies(Rule::ReplayReads))
     }
 
-    /// Notes the version that a read has found. `kept` has its digest and its reply, if a client may
-    /// retry.
+    /// Notes the version that a read has found. `kept` has its digest and its reply, if a client
+    /// may retry.
     pub fn add(&mut self, entity: u64, stamp: S, kept: Option<(u64, Vec<u8>)>) {
         let run = &mut self.run;
         run.is_partial |= run.stamps.len().max(run.replies.len()) >= CALLS_MAX;
@@ -93,7 +93,8 @@ impl<S: Copy + PartialEq> Reads<S> {
         self.run.failure = Some(error.to_vec());
     }
 
-    /// Notes the result of any call. After a failure in the host, the guest may take another course.
+    /// Notes the result of any call. After a failure in the host, the guest may take another
+    /// course.
     pub fn note_result(&mut self, result: &[u8]) {
         if Fault::of_reply(result).is_some_and(|fault| fault.is_unkept()) {
             self.run.failure = Some(result.to_vec());

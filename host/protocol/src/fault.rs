@@ -123,7 +123,8 @@ impl<'a> Fault<'a> {
         self.code.row().retry == Retry::IfRepeatable && self.cause != Cause::CommandTimeLimit
     }
 
-    /// Whether the request may succeed once a failover or a resize is over. It may have taken effect.
+    /// Whether the request may succeed once a failover or a resize is over. It may have taken
+    /// effect.
     pub fn is_transient(&self) -> bool {
         self.code.row().retry == Retry::AfterFailover || self.is_lost()
     }

@@ -240,8 +240,8 @@ impl Failure {
         }
     }
 
-    /// A refusal, which is stored as the command's reply and counts against its task. A damaged file
-    /// is none, because a retry reaches another copy.
+    /// A refusal, which is stored as the command's reply and counts against its task. A damaged
+    /// file is none, because a retry reaches another copy.
     pub fn of_refused(fault: &Fault<'_>) -> Failure {
         let (code, message) = (fault.word().into(), fault.text().into());
         match fault.cause {

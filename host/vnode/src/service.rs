@@ -116,7 +116,8 @@ pub struct Service {
     staged: AtomicBool,
     first: Arc<GuestVersion>,
     known: RwLock<Known>,
-    /// The guards of the last rollout, and of the one that has brought the version which it replaces.
+    /// The guards of the last rollout, and of the one that has brought the version which it
+    /// replaces.
     guards: Mutex<Vec<Arc<Guard>>>,
     kept_files: Mutex<Vec<Arc<Files>>>,
 }

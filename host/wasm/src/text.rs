@@ -274,9 +274,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_float_arrives_unrounded(number in any::<f64>().prop_filter("", |one| one.is_normal())) {
+        fn a_float_arrives_unrounded(number in prop::num::f64::NORMAL) {
             let sent = resp(&format!("j{number:e}")).unwrap();
-            prop_assert_eq!(sent[1..].trim_end().parse::<f64>().unwrap().to_bits(), number.to_bits());
+            let arrived: f64 = sent[1..].trim_end().parse().unwrap();
+            prop_assert_eq!(arrived.to_bits(), number.to_bits());
         }
     }
 }

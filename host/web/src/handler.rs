@@ -429,7 +429,7 @@ impl<'a> Handler<'a> {
             let query = exchange::query_pairs(self.request, binding)?;
             let args = binding
                 .arguments(&params, &query, &body)
-                .map_err(Refusal::invalid)?;
+                .map_err(|why| Refusal::new(StatusCode::UNPROCESSABLE_ENTITY, "INVALID", why))?;
             return self.call_command(site, route, args, caller).await;
         }
         let response = self.call_route(site, (route, params), body, caller).await?;

@@ -24,7 +24,17 @@ from ._key import SortKey, encode_key
 from ._query import Page, Query
 from ._reader import Reader, ReaderQuery, Readers
 
-__all__ = ["Index", "Page", "Query", "Reader", "ReaderQuery", "Readers", "Records", "SortKey", "Table"]
+__all__ = [
+    "Index",
+    "Page",
+    "Query",
+    "Reader",
+    "ReaderQuery",
+    "Readers",
+    "Records",
+    "SortKey",
+    "Table",
+]
 
 V = TypeVar("V", bound=SortKey)
 

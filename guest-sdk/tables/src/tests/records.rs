@@ -209,3 +209,46 @@ fn writes_to_a_listed_table_do_not_fill_its_indexes() {
         );
     }
 }
+
+#[test]
+fn direct_reads_page_through_every_selection() {
+    let version = listed();
+    let names = Vec::from_iter((0..60).map(|id| format!("n{}", id % 7)));
+    let mut node = node_with(&version, &Vec::from_iter(names.iter().map(String::as_str)));
+    let mut read = |words: &[&[u8]], bytes_max| {
+        let reply = node.on_table(&version, |table| table.read(words, bytes_max));
+        reply.map_err(|(code, _)| code)
+    };
+    let lines = |reply| match reply {
+        Ok(direct::Reply::Text(text)) => Vec::from_iter(text.lines().map(str::to_owned)),
+        other => panic!("{other:?}"),
+    };
+    for (index, reverse) in [("", "0"), ("", "1"), ("name", "0"), ("name", "1")] {
+        let mut select = |operation: &str, after: &[u8], limit: &str| {
+            let (head, tail) = ([operation, index, ""], ["0", limit]);
+            let middle = [&b"\xff"[..], reverse.as_bytes(), after];
+            let words = [
+                &head.map(str::as_bytes)[..],
+                &middle,
+                &tail.map(str::as_bytes),
+            ];
+            lines(read(&words.concat(), 1 << 20))
+        };
+        let (all, mut paged, mut after) = (select("rows", b"", "99"), Vec::new(), Vec::new());
+        for is_last in [false, false, true] {
+            let mut page = select("page", &after, "20");
+            let cursor = page.remove(0);
+            assert_eq!(cursor.is_empty(), is_last);
+            let byte = |at| u8::from_str_radix(&cursor[at..at + 2], 16).unwrap();
+            after = (0..cursor.len()).step_by(2).map(byte).collect();
+            paged.extend(page);
+        }
+        assert_eq!((all.len(), &all), (60, &paged));
+    }
+    assert_eq!(read(&[b"count"], 0), Ok(direct::Reply::Number(60)));
+    assert_eq!(read(&[b"get", b"none"], 0), Ok(direct::Reply::Nil));
+    let all: [&[u8]; 8] = [b"rows", b"", b"", b"\xff", b"0", b"", b"0", b"99"];
+    assert_eq!(read(&all, 100), Err("TOOBIG"));
+    assert_eq!(read(&all[..7], 100), Err("ERR"));
+    assert_eq!(read(&[b"count-of", b"other", b""], 0), Err("NOTACTIVE"));
+}

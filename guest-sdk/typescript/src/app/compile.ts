@@ -1,5 +1,5 @@
-// Compiles Zod schemas to plain functions during the build. The engine has no JIT compiler, and takes
-// about ten times as long for Zod's general code.
+// Compiles Zod schemas to plain functions during the build. The engine has no JIT compiler, and
+// takes about ten times as long for Zod's general code.
 
 import { compileFn, INVALID, version, type $ZodType } from 'zod/v4/core';
 

@@ -47,7 +47,13 @@ declare const METHODS: unique symbol;
 
 export interface EntityType<Method = string> {
   [METHODS]?: Method;
-  [COMMANDS]: { prefix: string; method: string; signature: Signature; spec: Spec }[];
+  [COMMANDS]: {
+    prefix: string;
+    isSingle: boolean;
+    method: string;
+    signature: Signature;
+    spec: Spec;
+  }[];
 }
 
 /** Returns the entity with a key, or undefined if the key is not one of this type. */
@@ -103,9 +109,11 @@ function define<C extends Commands>(naming: Naming, commands: C, example: string
       const call = { command: signature.name, args: encodeArgs(signature, args, [this[KEY]]) };
       return new PendingCall(command.kind === 'write' ? expectUse(call) : call, decode);
     };
-    return { prefix, method, signature, spec: specOf(signature, command, example, locate) };
+    const spec = specOf(signature, command, example, locate);
+    return { prefix, isSingle: example === prefix, method, signature, spec };
   });
-  const stub = (key: string) => ({ __proto__: methods, [KEY]: fromText(key) }) as unknown as Stub<C>;
+  const stub = (key: string) =>
+    ({ __proto__: methods, [KEY]: fromText(key) }) as unknown as Stub<C>;
   return { stub, type: { [COMMANDS]: declared } satisfies EntityType };
 }
 

@@ -59,30 +59,58 @@ function asAttributes(value: HtmlValue): string {
   throw new TypeError('inside a tag, a value must be in quotes, or be an html`…` without values');
 }
 
+/** A value after the `/` that starts a path, where a second one would name another host. */
+const asPath: Render = (value) =>
+  escape(textOf(value).replace(/^[\t\n\r]*[/\\]/, encodeURIComponent));
+
+/** A part of a CSS value, such as a length or a colour. */
+const asStyle: Render = (value) => (/^[\w #%.,-]*$/.test(textOf(value)) ? textOf(value) : 'unset');
+
 const URL_ATTRIBUTE = /^(href|src|action|formaction|poster|cite|data|xlink:href)$/i;
-const CODE_ATTRIBUTE = /^(on.*|srcdoc)$/i;
+/** Also those that htmx, Alpine and Vue evaluate. */
+const CODE_ATTRIBUTE = /^(on|srcdoc$|(data-)?hx-(on|vars|trigger)|x-|v-|[@:])/i;
+/** The elements that load code from their URL, or change where it is loaded from. */
+const LOADER = /^<(script|base|link|embed|object)\s/i;
+/** The elements of SVG that set another attribute. */
+const SETTER = /^<(set|animate)\s/i;
+/** The start of a URL after which its origin cannot change. */
+const ORIGIN = /^(\/[\w.-]|(https?:)?\/\/[\w.:-]+\/)/i;
 /** Stands for a value in a template. */
 const HOLE = '\0';
-/** A comment, an element with code, or a tag. Each may be unfinished. */
-const MARKUP =
-  /<!--[^]*?(?:-->|$)|<(script|style)\b(?:"[^"]*"|'[^']*'|[^"'>])*>[^]*?(?:<\/\1\b|$)|<[a-z/!?\0](?:=\s*"[^"]*(?:"|$)|=\s*'[^']*(?:'|$)|[^>])*(?:>|$)/gi;
+/** The rest of a tag, which may be unfinished. A quote counts only at the start of a value. */
+const TAG_REST = String.raw`(?:=\s*"[^"]*(?:"|$)|=\s*'[^']*(?:'|$)|[^>])*(>|$)`;
+/** A comment, an element with code, or a tag. Its last group is empty if it is unfinished. */
+const MARKUP = new RegExp(
+  String.raw`<!--[^]*?(-->|$)|(<(script|style)(?=[\s/>])${TAG_REST})[^]*?(</\3[\s/>]|$)` +
+    String.raw`|<[a-z/!?\0]${TAG_REST}`,
+  'gi',
+);
 const ATTRIBUTE = /([^\s"'=/<>]*)\s*=\s*("[^"]*"?|'[^']*'?|[^\s>]*)/g;
 
 function refuse(where: string): never {
   throw new TypeError(`html cannot escape a value ${where}`);
 }
 
-function inAttribute(name: string, quoted: string, at: number): Render {
-  if (!/^["']/.test(quoted)) refuse(`of ${name} without quotes; write ${name}="\${…}"`);
-  if (CODE_ATTRIBUTE.test(name) || name.includes(HOLE)) {
-    refuse('in code; put it into a data-… attribute');
+const refuseCode = () => refuse('in code; put it into a data-… attribute');
+
+function inUrl(tag: string, before: string, after: string): Render {
+  if (/^\s*(javascript|data):/i.test(before)) refuseCode();
+  if (LOADER.test(tag) && !ORIGIN.test(before)) refuse("in a script's origin; write that out");
+  const literal = before.replaceAll(HOLE, '');
+  if (literal === '/') return asPath;
+  if (/^[^&]*[:/?#]/.test(literal)) return asAttribute;
+  // A character reference may stand for a colon or a space.
+  if (literal.includes('&') || /^[^/?#]*[:&]/.test(after)) {
+    refuse("in a URL's scheme; write that in the template");
   }
-  const [before, after] = [quoted.slice(1, at), quoted.slice(at)];
-  if (!URL_ATTRIBUTE.test(name)) return asAttribute;
-  if (/^\s*(javascript|data):/i.test(before)) refuse('in code; put it into a data-… attribute');
-  if (/[:/?#]/.test(before)) return asAttribute;
-  if (/^[^/?#]*:/.test(after)) refuse("in a URL's scheme; write that in the template");
-  return asScheme(before.replaceAll(HOLE, '') === '');
+  return asScheme(literal === '');
+}
+
+function inAttribute(tag: string, name: string, quoted: string, at: number): Render {
+  if (!/^["']/.test(quoted)) refuse(`of ${name} without quotes; write ${name}="\${…}"`);
+  if (CODE_ATTRIBUTE.test(name) || name.includes(HOLE) || SETTER.test(tag)) refuseCode();
+  if (URL_ATTRIBUTE.test(name)) return inUrl(tag, quoted.slice(1, at), quoted.slice(at));
+  return name.toLowerCase() === 'style' ? asStyle : asAttribute;
 }
 
 /** How to render the value at a position of a tag. */
@@ -91,7 +119,8 @@ function inTag(tag: string, at: number): Render {
   for (const { 0: whole, 1: name = '', 2: quoted = '', index } of tag.matchAll(ATTRIBUTE)) {
     const start = index + whole.length - quoted.length;
     if (at < index || at >= index + whole.length) continue;
-    return at < start ? refuse("in an attribute's name") : inAttribute(name, quoted, at - start);
+    if (at < start) refuse("in an attribute's name");
+    return inAttribute(tag, name, quoted, at - start);
   }
   return asAttributes;
 }
@@ -100,28 +129,27 @@ function inTag(tag: string, at: number): Render {
 function analyse(strings: readonly string[]): Render[] {
   const source = strings.map((part) => part.replaceAll(HOLE, '\ufffd')).join(HOLE);
   const found = [...source.matchAll(MARKUP)];
-  const last = found.at(-1);
-  const isOpen = last && !/(>|<\/(script|style))$/i.test(last[0]);
-  if (isOpen || source.endsWith('<')) throw new TypeError('html must not end inside a tag');
+  if (found.at(-1)?.findLast((group) => group !== undefined) === '' || source.endsWith('<')) {
+    throw new TypeError('html must not end inside a tag, a comment, a script or a style');
+  }
   return [...source.matchAll(/\0/g)].map(({ index: at }) => {
     const around = found.find((one) => one.index < at && at < one.index + one[0].length);
     if (!around) return asContent;
-    const [markup, element] = around;
-    if (markup.startsWith('<!--')) refuse('in a comment');
-    const opening = /^(?:"[^"]*"|'[^']*'|[^"'>])*>/.exec(markup)?.[0] ?? markup;
-    if (element && at >= around.index + opening.length) {
+    const [markup, commentEnd, opening = markup, element] = around;
+    if (commentEnd) refuse('in a comment');
+    if (at >= around.index + opening.length) {
       refuse(`in <${element}>; put it into a data-… attribute`);
     }
-    return inTag(element ? opening : markup, at - around.index);
+    return inTag(opening, at - around.index);
   });
 }
 
 const templates = new WeakMap<object, Render[]>();
 
 /**
- * Makes HTML, and escapes each value unless it is itself the result of `html`. A link that would run
- * code is replaced. A template is refused if it has a value in a script, a style, an event handler,
- * a comment, or an attribute without quotes.
+ * Makes HTML, and escapes each value unless it is itself the result of `html`. A link that would
+ * run code is replaced. A template is refused if it has a value in a script, a style element, an
+ * event handler, a comment, or an attribute without quotes.
  */
 export function html(strings: TemplateStringsArray, ...values: HtmlValue[]): Html {
   let renders = templates.get(strings);

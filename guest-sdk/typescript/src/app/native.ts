@@ -1,7 +1,7 @@
 // The native types that JSON lacks: `bigint`, `Uint8Array` and `Date`. A schema says where a value
 // has them, so that they can be restored from an integer, base64 and an RFC 3339 time.
 
-import { toBytes, toText, type Binary } from '../binary.ts';
+import { toBytes } from '../binary.ts';
 import { parseExact, stringifyExact } from '../json.ts';
 import { describeNative, type Schema } from './schema.ts';
 
@@ -79,12 +79,7 @@ function hasSameBytes(one: unknown, other: unknown): boolean {
   return Object.entries(one).every(([name, member]) => hasSameBytes(member, members[name]));
 }
 
-/** Parses JSON as an input for the schema. Returns undefined if the bytes are not JSON. */
-export function readJson(schema: Schema, json: Binary): unknown {
-  return parseJson(schema, toText(json) ?? '');
-}
-
-/** Like `readJson`, for text. */
+/** Parses JSON as an input for the schema. Returns undefined if the text is not JSON. */
 export function parseJson(schema: Schema, json: string): unknown {
   try {
     return hasNativeTypes(schema) ? restore(schema, parseExact(json)) : JSON.parse(json);

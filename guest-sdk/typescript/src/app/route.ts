@@ -127,8 +127,8 @@ export interface CommandRoute extends Pick<Route, 'method' | 'path' | 'anonymous
  * Declares a route that leads straight to a command of an entity, which is the fastest kind.
  *
  * The command's arguments come from the path, and then from the query of a `GET` or `DELETE`, or
- * else from the members of the JSON body. The one parameter of the path that the command lacks is the
- * entity's id. The response is the reply in JSON.
+ * else from the members of the JSON body. The one parameter of the path that the command lacks is
+ * the entity's id. The response is the reply in JSON.
  */
 route.to = <Name extends string>(
   entity: EntityType<Name>,

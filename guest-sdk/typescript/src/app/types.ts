@@ -67,9 +67,9 @@ function convert(place: string, schema: Schema): JsonSchema {
   }
 }
 
-function keySchema(prefix: string): string {
+function keySchema(prefix: string, isSingle: boolean): string {
   const pattern = `^${prefix.replace(/[\\^$.|?*+()[\]{}]/g, '\\$&')}`;
-  return JSON.stringify({ type: 'string', pattern });
+  return JSON.stringify({ type: 'string', pattern, ...(isSingle && { 'x-single': true }) });
 }
 
 /** The host takes a member of a query for required unless it has a default. */
@@ -108,7 +108,7 @@ function describeRecord(schema: Schema): JsonSchema {
 }
 
 export function describeTypes(
-  commands: (Typed & { prefix: string })[],
+  commands: (Typed & { prefix: string; isSingle: boolean })[],
   procedures: Typed[],
   workflows: Typed[],
   routes: (Typed & { query?: Schema })[],
@@ -131,8 +131,8 @@ export function describeTypes(
   }
 
   const nothing = '{"type":"null"}';
-  for (const { signature, prefix } of commands) {
-    describe(signature, [['key', keySchema(prefix)]], nothing);
+  for (const { signature, prefix, isSingle } of commands) {
+    describe(signature, [['key', keySchema(prefix, isSingle)]], nothing);
   }
   for (const { signature } of procedures) describe(signature, [], nothing);
   for (const { signature } of workflows) {

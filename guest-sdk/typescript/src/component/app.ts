@@ -135,7 +135,8 @@ export function exportsOf(program: Program) {
 
   const app = {
     describeApp: () => manifestOf(declared, files),
-    start: (id: bigint, name: string, input: Input) => witStep(start(id, () => answer(name, input))),
+    start: (id: bigint, name: string, input: Input) =>
+      witStep(start(id, () => answer(name, input))),
 
     resume(id: bigint, results: Uint8Array[]) {
       const step = withheld ?? resume(id, results);

@@ -55,7 +55,8 @@ export class Definition<R> implements Declared {
   get withStoredNames(): Declared {
     if (!this.hasRenamed) return this;
     const { name, indexes, shared } = this;
-    const answer = (json: string, index?: number) => this.answer(this.withCurrentNames(json), index);
+    const answer = (json: string, index?: number) =>
+      this.answer(this.withCurrentNames(json), index);
     return { name, indexes, shared, renamed: {}, declaration: this.declare({}), answer };
   }
 

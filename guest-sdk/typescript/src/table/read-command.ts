@@ -1,4 +1,5 @@
-// Implements `TABLE.READ`, for the calls that the host does not answer itself; see `wit/tables.wit`.
+// Implements `TABLE.READ`, for the calls that the host does not answer itself; see
+// `wit/tables.wit`.
 
 import * as arg from '../arg.ts';
 import { fromBytes, fromText, toHex, toTextLossy, type Binary } from '../binary.ts';

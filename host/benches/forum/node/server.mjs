@@ -31,7 +31,8 @@ const addPost = db.prepare(`
   FROM posts WHERE board = @board RETURNING id`);
 const register = db.prepare('INSERT INTO authors VALUES (@id, @name, @bio, 1000000) RETURNING id');
 const credits = db.prepare('SELECT credits FROM authors WHERE id = ?');
-const adjust = db.prepare('UPDATE authors SET credits = credits + ? WHERE id = ? RETURNING credits');
+const adjust = db.prepare(`
+  UPDATE authors SET credits = credits + ? WHERE id = ? RETURNING credits`);
 
 function refuse(statusCode, message) {
   throw Object.assign(new Error(message), { statusCode });

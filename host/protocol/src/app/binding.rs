@@ -137,6 +137,15 @@ impl Binding {
                 "has several parameters that {name} lacks, but only one can be the entity's id"
             ));
         };
+        match (id, key["x-single"] == true) {
+            (None, false) => {
+                return Err(format!(
+                    "needs a parameter for the entity's id, with a name that {name} does not have"
+                ));
+            }
+            (Some(id), true) => return Err(format!("has the parameter {id}, which {name} lacks")),
+            _ => {}
+        }
         let fewest = spec.arity.unsigned_abs().saturating_sub(2) as usize;
         let parameters = declared.iter().enumerate().map(|(at, (name, schema))| {
             let mut parameter = Parameter::of(name, schema, manifest);
@@ -288,6 +297,7 @@ mod tests {
         let refused = |method, path, kind| bind(method, path, kind).unwrap_err();
         assert!(refused("GET", "/{board}", CommandKind::Write).contains("use POST"));
         assert!(refused("GET", "/{board}/{page}", CommandKind::Read).contains("several"));
+        assert!(refused("GET", "/{id}", CommandKind::Read).contains("for the entity's id"));
         assert!(refused("POST", "/{board}", CommandKind::Each).contains("not the command"));
     }
 }

@@ -45,7 +45,8 @@ pub enum Exposure {
 pub struct Row {
     /// The first word of the error.
     pub word: &'static str,
-    /// The HTTP status of the host's own errors with this code.
+    /// The admin API's HTTP status for the host's own errors with this code. The web listener
+    /// takes its status from `exposure`.
     pub status: u16,
     /// When to send the request again.
     pub retry: Retry,
@@ -418,7 +419,8 @@ impl Code {
         self.row().word
     }
 
-    /// Whether client libraries send a command again after this error, without telling their caller.
+    /// Whether client libraries send a command again after this error, without telling their
+    /// caller.
     pub fn is_retried_silently(self) -> bool {
         self.row().retry == Retry::AfterFailover || self == Code::Retried
     }

@@ -1,5 +1,5 @@
-//! Infers the effect and the cause of an error that has no data, from the wording of the releases up
-//! to 0.1.3. No other code may decide by a message.
+//! Infers the effect and the cause of an error that has no data, from the wording of the releases
+//! up to 0.1.3. No other code may decide by a message.
 //!
 //! These phrases are a format: do not change them when a message is reworded.
 

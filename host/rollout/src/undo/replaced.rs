@@ -1,7 +1,8 @@
 //! Finds the undo record of the version that the last rollout has replaced.
 //!
-//! The cluster map has only the last rollout, so a failed deploy removes the one before from it. The
-//! nodes keep that rollout's record, so that a return to the earlier version can still restore keys.
+//! The cluster map has only the last rollout, so a failed deploy removes the one before from it.
+//! The nodes keep that rollout's record, so that a return to the earlier version can still restore
+//! keys.
 
 use vnode_ring::{Release, Versions};
 use vnode_runtime::join_all;

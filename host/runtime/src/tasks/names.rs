@@ -6,7 +6,8 @@ use vnode_replica::tasks::Invocation;
 
 use crate::observe::overloads::origin_of;
 
-/// Names all tasks like this one. Every user may read the status, so it has no key, argument or path.
+/// Names all tasks like this one. Every user may read the status, so it has no key, argument or
+/// path.
 pub(super) fn for_status(purpose: Purpose<'_>) -> String {
     let text = match purpose {
         Purpose::Timer { run, .. } => format!("timers for {}", run.name()),

@@ -25,8 +25,9 @@ use super::{atomic_step, http, procedure, rights, stream_of, trouble, watchdog, 
 use crate::Runtime;
 use crate::router::{permissions, read, retry};
 
-/// Makes an attempt, which is a call unless it has a `request`. Returns the command that records its
-/// result. An error means that the result is unknown, so that the same attempt must be made again.
+/// Makes an attempt, which is a call unless it has a `request`. Returns the command that records
+/// its result. An error means that the result is unknown, so that the same attempt must be made
+/// again.
 pub(super) async fn run(
     runtime: &Arc<Runtime>,
     service: &Service,

@@ -1,8 +1,8 @@
 //! What a stored task is for.
 //!
-//! The stored [`Action`] has three variants, and released nodes must be able to read it. Further kinds
-//! are therefore stored as one of those, with a marker in a name or a queue. [`Purpose::of`] decodes
-//! them, and the running system matches on the result.
+//! The stored [`Action`] has three variants, and released nodes must be able to read it. Further
+//! kinds are therefore stored as one of those, with a marker in a name or a queue. [`Purpose::of`]
+//! decodes them, and the running system matches on the result.
 
 use vnode_replica::entities::shared;
 use vnode_replica::tasks::{Action, HttpRequest, Invocation, StoredTask, named, schedules};

@@ -12,7 +12,7 @@ pub(crate) struct Pin {
     tag: String,
 }
 
-const BY_TAG: Index<Pin, String> = Index::new("tag", |pin: &Pin| pin.tag.clone()).counted();
+const BY_TAG: Index<Pin, String> = Index::counted("tag", |pin| pin.tag.clone());
 
 impl Record for Pin {
     const TABLE: &'static str = "pins";
@@ -49,7 +49,7 @@ entity! {
 
         /// One pin
         #[read(internal)]
-        fn look(&self, id: i64) -> Result<Pin> {
+        fn peek(&self, id: i64) -> Result<Pin> {
             self.table::<Pin>()?.get(&id)?.ok_or_else(|| Error::not_found("no such pin"))
         }
 
@@ -72,7 +72,7 @@ entity! {
 
 pub(crate) const ROUTES: &[CommandRoute] = &[
     CommandRoute::new("POST", "/walls/{wall}/pins/{id}", "PIN").for_anyone(),
-    CommandRoute::new("GET", "/walls/{wall}/pins/{id}", "LOOK").for_anyone(),
+    CommandRoute::new("GET", "/walls/{wall}/pins/{id}", "PEEK").for_anyone(),
     CommandRoute::new("POST", "/walls/{wall}/flash", "FLASH"),
     CommandRoute::new("GET", "/walls/{wall}/sense", "SENSE").for_anyone(),
 ];

@@ -164,7 +164,8 @@ impl Procedure<'_> {
             Limit::Memory { has_begun } => {
                 let cause = overloads::Cause::Procedures(service.index);
                 self.calls.runtime.note_overload(cause);
-                // `BUSY` promises that nothing has happened, which holds only before the first call.
+                // `BUSY` promises that nothing has happened, which holds only before the first
+                // call.
                 let code = if has_begun { Code::Timeout } else { Code::Busy };
                 let service = service.name();
                 let why = format!("too many procedures of {service} are running on this node");
@@ -182,7 +183,8 @@ impl Procedure<'_> {
         }
     }
 
-    /// Any client can leave, so that is no failure for the status. A workflow reports its own steps.
+    /// Any client can leave, so that is no failure for the status. A workflow reports its own
+    /// steps.
     fn abandoned(&self) -> Failure {
         if self.calls.has_written() && self.calls.liveness.kind() == Kind::Call {
             self.warn(

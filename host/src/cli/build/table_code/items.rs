@@ -338,8 +338,8 @@ mod tests {
     fn what_a_table_uses_without_naming_it_counts() {
         for source in [
             r#"struct Book(#[serde(with = "cents")] u8); mod cents { fn deserialize() { 17 } }"#,
-            r#"impl Record for Book { fn key() { format!("{id:0WIDTH$}") } } const WIDTH: u8 = 17;"#,
-            "use Genre::*; enum Genre { Poetry = 17 } impl Record for Book { const A: u8 = Poetry; }",
+            r#"impl Record for Book { fn key() { format!("{id:0PAD$}") } } const PAD: u8 = 17;"#,
+            "use Genre::*; enum Genre { Poem = 17 } impl Record for Book { const A: u8 = Poem; }",
             "type Row = Book; impl Record for Row { fn key() { 17 } }",
         ] {
             let code = |number| {

@@ -9,7 +9,7 @@ from typing import Annotated
 import probe
 import relay
 import values
-import wall
+import walls
 from vnode import (
     Error,
     Forbidden,
@@ -38,7 +38,7 @@ service = App(
 probe.add_to(service)
 relay.add_to(service)
 values.add_to(service)
-wall.add_to(service)
+walls.add_to(service)
 
 Unsigned = Annotated[int, Within(minimum=0)]
 
@@ -197,6 +197,16 @@ async def restock(name: str) -> Response:
 async def echo(request: Request, rest: str, word: str) -> Response:
     cookie = request.cookie("taste") or ""
     return Response.plain(f"{rest} {word} {cookie}").with_header("x-echo", "yes")
+
+
+@service.get("/walls/{wall}/mix/{*inputs}", anonymous=True)
+async def mix(request: Request, wall: str, inputs: str) -> Response:
+    return await walls.mix(request, wall, inputs)
+
+
+@service.post("/walls/{wall}/mix/{*inputs}", anonymous=True)
+async def mix_afresh(request: Request, wall: str, inputs: str) -> Response:
+    return await walls.mix(request, wall, inputs)
 
 
 @service.post("/hooks/{id}", anonymous=True)

@@ -37,7 +37,7 @@ export const Wall = entity('wall:', {
     },
   }),
 
-  look: entity.read({
+  peek: entity.read({
     summary: 'One pin',
     visibility: 'internal',
     params: { id: z.int() },
@@ -111,7 +111,7 @@ const [visibility, path] = ['anonymous', '/walls/{wall}/mix/{*inputs}'] as const
 
 export const wallRoutes = [
   route.to(Wall, 'pin', { method: 'POST', path: '/walls/{wall}/pins/{id}', visibility }),
-  route.to(Wall, 'look', { method: 'GET', path: '/walls/{wall}/pins/{id}', visibility }),
+  route.to(Wall, 'peek', { method: 'GET', path: '/walls/{wall}/pins/{id}', visibility }),
   route.to(Wall, 'flash', { method: 'POST', path: '/walls/{wall}/flash' }),
   route.to(Wall, 'sense', { method: 'GET', path: '/walls/{wall}/sense', visibility }),
   route('mix', { method: 'GET', path, visibility, run: mix }),

@@ -42,7 +42,7 @@ class Wall(Entity[str]):
         return len(PINS.of(self.key))
 
     @read("internal")
-    def look(self, id: int) -> Pin:
+    def peek(self, id: int) -> Pin:
         """One pin"""
         if (pin := PINS.of(self.key).get(id)) is None:
             raise NotFound("no such pin")
@@ -92,7 +92,7 @@ async def use_input(request: Request, wall: str, name: str) -> object:
 
 
 async def mix(request: Request, wall: str, inputs: str) -> Response:
-    """Replies with the value of each input. `odd` ends the list unless the number of pins is odd."""
+    """Replies with the value of each input. `odd` ends the list if the number of pins is even."""
     values = []
     for name in inputs.split("/"):
         if name != "odd":
@@ -102,16 +102,9 @@ async def mix(request: Request, wall: str, inputs: str) -> Response:
     return Response.json(values)
 
 
-async def mix_afresh(request: Request, wall: str, inputs: str) -> Response:
-    """The host caches no `POST`."""
-    return await mix(request, wall, inputs)
-
-
 def add_to(service: App) -> None:
     service.entity("wall:")(Wall)
     service.route_to("POST", "/walls/{wall}/pins/{id}", Wall.pin, anonymous=True)
-    service.route_to("GET", "/walls/{wall}/pins/{id}", Wall.look, anonymous=True)
+    service.route_to("GET", "/walls/{wall}/pins/{id}", Wall.peek, anonymous=True)
     service.route_to("POST", "/walls/{wall}/flash", Wall.flash)
     service.route_to("GET", "/walls/{wall}/sense", Wall.sense, anonymous=True)
-    service.get("/walls/{wall}/mix/{*inputs}", anonymous=True)(mix)
-    service.post("/walls/{wall}/mix/{*inputs}", anonymous=True)(mix_afresh)
