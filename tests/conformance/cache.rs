@@ -5,6 +5,7 @@
 //! their values. It serves both `GET` and `POST`, and the host never caches the latter.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
@@ -162,6 +163,28 @@ fn set_mood(nodes: &[&Node], mood: &str) {
     await_everywhere(nodes, "config", mood);
 }
 
+/// Deploys a component as a project, whose guard stays afterwards.
+fn deploy(node: &Node, file: &Path) {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::copy(file, folder.path().join("app.wasm")).unwrap();
+    let settings = "service = 'parity'\nsource = 'app.wasm'\nhistory.keep = '1h'";
+    std::fs::write(folder.path().join("vnode.toml"), settings).unwrap();
+    let terms = ["--all-at-once", "--soak=0s"];
+    node.must(&[&["deploy", arg(&folder.path())], &terms[..]].concat());
+}
+
+fn assert_caches_entities(node: &Node) {
+    let before = node.metric(HITS);
+    eventually("a result that has read an entity to be used again", || {
+        answer(
+            &Site::of(node),
+            "GET /walls/a/mix/count/rows/count/rows",
+            "",
+        );
+        (node.metric(HITS) > before).then_some(())
+    });
+}
+
 pub(crate) fn agrees_on_one_node(node: &Node) {
     volatile_inputs_stay_fresh(&Site::of(node));
     let mut clients = Clients::new(node);
@@ -205,9 +228,12 @@ fn cached_routes_agree_through_deploys_restores_and_failovers() {
     let restore = ["backup", "restore", arg(&folder), "--yes"];
     clients.compare_across(&nodes, || drop(first.must(&restore)));
     clients.compare_across(&nodes, || {
-        first.must(&["guest", "upgrade", arg(&new), "--soak", "0s", "--wait"]);
-        first.must(&["guest", "finalize", "parity"]);
+        deploy(first, &new);
         await_everywhere(&nodes, "version", "2");
+    });
+    assert_caches_entities(first);
+    clients.compare_across(&nodes, || {
+        drop(first.must(&["guest", "finalize", "parity"]))
     });
 
     for lost in [3, 2] {

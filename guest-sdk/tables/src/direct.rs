@@ -16,6 +16,18 @@ pub enum Reply {
     Text(String),
 }
 
+/// Whether a version has the table and the index that these arguments of the command name.
+/// `indexes_of` gives the names of its indexes, if it has a table.
+pub fn can_answer<'a>(
+    args: &[impl AsRef<[u8]>],
+    indexes_of: impl FnOnce(&str) -> Option<&'a [String]>,
+) -> bool {
+    let word = |at: usize| args.get(at).map_or(&[][..], AsRef::as_ref);
+    let index = Some(word(3)).filter(|index| word(2) != b"get" && !index.is_empty());
+    let indexes = str::from_utf8(word(1)).ok().and_then(indexes_of);
+    indexes.is_some_and(|all| index.is_none_or(|name| all.iter().any(|one| one.as_bytes() == name)))
+}
+
 fn malformed() -> Stop {
     Stop::Refused("ERR", format!("the arguments of {COMMAND} are malformed"))
 }

@@ -74,3 +74,7 @@ test('the bytes of a reply reach a procedure unchanged', () => {
   assert.deepEqual(host.run(call('ECHO', '\ufeffé')), ['\ufeffé']);
   assert.deepEqual(host.run(callForBytes('ECHO', 'a')), [Uint8Array.of(0x61)]);
 });
+
+test('a call that nobody has awaited does not become JSON', () => {
+  assert.throws(() => JSON.stringify({ count: Counter('b').add() }), /ADD has no result/);
+});

@@ -25,6 +25,7 @@ test('a link cannot run code', () => {
   }
   assert.equal(String(html`<a href="${'java'}${'script:a()'}">`), '<a href="java#unsafe-url">');
   assert.equal(String(html`<a href="/${'/a.example'}">`), '<a href="/%2Fa.example">');
+  assert.equal(String(html`<a href="/s?q=${'a&b #'}">`), '<a href="/s?q=a%26b%20%23">');
   const script = html`<script src="/a.js?v=${1}"></script>`;
   assert.equal(String(script), '<script src="/a.js?v=1"></script>');
 });

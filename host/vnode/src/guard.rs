@@ -26,7 +26,7 @@ use vnode_replica::entities::shared;
 use vnode_ring::rollout::guard::{Distance, Example, Findings};
 use vnode_ring::rollout::shadow::{Compared, Difference, Expected, Side};
 use vnode_ring::{Release, Rollout};
-use vnode_wasm::GuestError;
+use vnode_wasm::{GuestError, tables};
 
 use self::undo::UndoLog;
 use crate::guest_version::GuestVersion;
@@ -108,6 +108,8 @@ pub struct Guard {
     sensitive: BTreeSet<String>,
     /// Whether the new version lists tables for the host to fill.
     lists_tables: bool,
+    /// The tables of the old version, with the names of their indexes.
+    old_tables: BTreeMap<String, Vec<String>>,
     seen: Mutex<Seen>,
     undo: Mutex<UndoLog>,
 }
@@ -184,6 +186,9 @@ impl Guard {
             offered: AtomicBool::new(false),
             done: AtomicBool::new(false),
             lists_tables: commands.iter().any(|one| one.name == shared::FILL),
+            old_tables: (from.1.tables.iter())
+                .map(|(name, table)| (name.clone(), table.indexes.clone()))
+                .collect(),
             seen: Mutex::new(Seen {
                 commands,
                 failure: None,
@@ -255,14 +260,19 @@ impl Guard {
         role.copied().unwrap_or(Role::New)
     }
 
-    /// The role of one call. The old version would refuse an added argument, and would ignore an
-    /// added field by which a read selects its result.
+    /// The role of one call. The old version would refuse an added argument, table or index, and
+    /// would ignore an added field by which a read selects its result.
     pub(crate) fn role_of_call(
         &self,
         (number, spec): (u16, Option<&CommandSpec>),
         args: &[impl AsRef<[u8]>],
     ) -> Role {
         let (role, additions) = (self.role(number), &self.additions);
+        if spec.is_some_and(|spec| spec.name == tables::READ)
+            && !tables::can_answer(args, |table| self.old_tables.get(table).map(Vec::as_slice))
+        {
+            return Role::New;
+        }
         let Some(spec) = spec.filter(|_| !additions.is_empty()) else {
             return role;
         };

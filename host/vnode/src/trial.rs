@@ -44,6 +44,13 @@ impl Trial {
         self.guard.is_some() || self.shadow.is_some()
     }
 
+    /// Whether the assigned version answers, unless it fails, and no shadow needs to see the calls.
+    /// That then holds until the next assignment.
+    pub(crate) fn is_settled(&self, runner: &GuestRunner) -> bool {
+        let is_settled = self.guard.as_ref().is_some_and(|guard| guard.is_settled());
+        (is_settled || !runner.has_candidate()) && self.shadow.is_none()
+    }
+
     pub(crate) fn has_shadow(&self) -> bool {
         self.shadow.is_some()
     }

@@ -3,7 +3,7 @@
 mod inspector;
 mod notes;
 
-pub use vnode_tables::direct::COMMAND as READ;
+pub use vnode_tables::direct::{COMMAND as READ, can_answer};
 use vnode_tables::{Declaration, Limits};
 
 pub(crate) use self::inspector::Inspection;

@@ -90,8 +90,9 @@ pub fn watch<T>(run: impl FnOnce() -> T) -> (T, Usage) {
     (result, used)
 }
 
+/// Adds to what the running guest has used.
 #[inline]
-pub(crate) fn note(more: Usage) {
+pub fn note(more: Usage) {
     let mut used = USED.get();
     used |= more;
     USED.set(used);

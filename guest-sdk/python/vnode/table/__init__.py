@@ -15,7 +15,7 @@ Records are dataclasses and are stored as JSON, so a new field needs a default.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Generic, Protocol, TypeVar, overload
+from typing import Any, Generic, Protocol, TypeVar, cast, overload
 
 from .. import _listing, _runtime
 from .._values import Key, encode
@@ -73,7 +73,7 @@ class Table(Generic[R, K]):
         return index
 
     @overload
-    def of(self, key: bytes | str) -> "Records[R, K]": ...  # type: ignore[overload-overlap]
+    def of(self, key: bytes | str) -> "Records[R, K]": ...
     @overload
     def of(self, key: _Entity) -> Reader[R, K]: ...
     @overload
@@ -89,7 +89,8 @@ class Table(Generic[R, K]):
         if isinstance(key, (bytes, str, int, float)):
             return Records(self._definition, encode(key))
         if isinstance(key, Sequence):
-            return Readers(self._definition, [entity.key for entity in key])
+            entities = cast("Sequence[_Entity]", key)
+            return Readers(self._definition, [entity.key for entity in entities])
         return Reader(self._definition, key.key)
 
 

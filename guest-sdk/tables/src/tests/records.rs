@@ -252,3 +252,18 @@ fn direct_reads_page_through_every_selection() {
     assert_eq!(read(&all[..7], 100), Err("ERR"));
     assert_eq!(read(&[b"count-of", b"other", b""], 0), Err("NOTACTIVE"));
 }
+
+#[test]
+fn a_version_can_answer_only_for_its_own_tables_and_indexes() {
+    let indexes = ["name".to_owned()];
+    let can_answer = |line: &str| {
+        let args = Vec::from_iter(line.split(' '));
+        direct::can_answer(&args, |table| (table == "t").then_some(&indexes))
+    };
+    for line in ["e t get key", "e t count", "e t rows ", "e t page name"] {
+        assert!(can_answer(line), "{line}");
+    }
+    for line in ["e other count", "e t rows new", "e t count-of new value"] {
+        assert!(!can_answer(line), "{line}");
+    }
+}

@@ -42,6 +42,12 @@ export class PendingCall<T> extends Lazy implements PromiseLike<T> {
     markUsed(this.invocation);
   }
 
+  /** Keeps a forgotten `await` from sending the call itself to a client. */
+  toJSON(): never {
+    const { command } = this.invocation;
+    throw new TypeError(`the call of ${command} has no result until a procedure awaits it`);
+  }
+
   then<A = T, B = never>(
     onFulfilled?: ((value: T) => A | PromiseLike<A>) | null,
     onRejected?: ((reason: unknown) => B | PromiseLike<B>) | null,

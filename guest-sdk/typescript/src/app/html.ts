@@ -1,5 +1,7 @@
 // A template tag for HTML, which escapes each value for the place where it stands.
 
+import { wellFormed } from '../binary.ts';
+
 /** What a template may contain. Null, undefined and booleans leave nothing. */
 export type HtmlValue = Html | string | number | bigint | boolean | null | undefined | HtmlValues;
 type HtmlValues = readonly HtmlValue[];
@@ -63,6 +65,9 @@ function asAttributes(value: HtmlValue): string {
 const asPath: Render = (value) =>
   escape(textOf(value).replace(/^[\t\n\r]*[/\\]/, encodeURIComponent));
 
+/** A value in the query or the fragment of a URL. */
+const asComponent: Render = (value) => escape(encodeURIComponent(wellFormed(textOf(value))));
+
 /** A part of a CSS value, such as a length or a colour. */
 const asStyle: Render = (value) => (/^[\w #%.,-]*$/.test(textOf(value)) ? textOf(value) : 'unset');
 
@@ -98,7 +103,7 @@ function inUrl(tag: string, before: string, after: string): Render {
   if (LOADER.test(tag) && !ORIGIN.test(before)) refuse("in a script's origin; write that out");
   const literal = before.replaceAll(HOLE, '');
   if (literal === '/') return asPath;
-  if (/^[^&]*[:/?#]/.test(literal)) return asAttribute;
+  if (/^[^&]*[:/?#]/.test(literal)) return /\?|(?<!&)#/.test(literal) ? asComponent : asAttribute;
   // A character reference may stand for a colon or a space.
   if (literal.includes('&') || /^[^/?#]*[:&]/.test(after)) {
     refuse("in a URL's scheme; write that in the template");

@@ -45,21 +45,38 @@ enum Form {
     Text,
     /// As JSON, which is a string or null.
     QuotedText,
+    /// As a JSON array. In a query, the name is repeated for each item.
+    List { is_of_strings: bool },
     /// As JSON. The guest also accepts a choice without its quotes.
     Json,
 }
 
+/// Follows a reference to a definition of the parameter's `schema`, or of the guest.
+fn resolve<'a>(one: &'a Value, schema: &'a Value, manifest: &'a Manifest) -> &'a Value {
+    let name = one["$ref"].as_str().and_then(|one| one.rsplit('/').next());
+    let named = name.and_then(|name| {
+        let own = schema.get("$defs").and_then(|all| all.get(name));
+        own.or_else(|| manifest.definitions.get(name))
+    });
+    named.unwrap_or(one)
+}
+
 impl Form {
     fn of(schema: &Value, manifest: &Manifest) -> Form {
-        let is_text = |one: &Value| {
-            let name = one["$ref"].as_str().and_then(|one| one.rsplit('/').next());
-            let named = name.and_then(|name| {
-                let own = schema.get("$defs").and_then(|all| all.get(name));
-                own.or_else(|| manifest.definitions.get(name))
-            });
-            let one = named.unwrap_or(one);
+        let resolve = |one| resolve(one, schema, manifest);
+        let is_text = |one| {
+            let one = resolve(one);
             one["type"] == "string" && one.get("enum").or(one.get("const")).is_none()
         };
+        let mut variants = schema["anyOf"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .chain([schema]);
+        if let Some(items) = variants.find_map(|one| resolve(one).get("items")) {
+            let is_of_strings = resolve(items)["type"] == "string";
+            return Form::List { is_of_strings };
+        }
         let is_optional_text = match (&schema["type"], &schema["anyOf"]) {
             (Value::Array(types), _) => types.iter().all(|one| one == "string" || one == "null"),
             (_, Value::Array(all)) => all.iter().all(|one| is_text(one) || one["type"] == "null"),
@@ -93,13 +110,24 @@ impl Parameter {
         }
     }
 
-    /// The argument for a part of a URL. An empty one counts as missing, unless it is text.
-    fn of_text(&self, text: &str) -> Option<Vec<u8>> {
-        match self.form {
-            Form::QuotedText => Some(Value::from(text).to_string().into_bytes()),
-            Form::Json if text.is_empty() => None,
-            Form::Text | Form::Json => Some(text.into()),
-        }
+    /// The argument from the parameters of a path or a query. An empty one counts as missing,
+    /// unless it is text.
+    fn of_url(&self, pairs: &[(String, String)]) -> Option<Vec<u8>> {
+        let text = last(pairs, &self.name)?;
+        let json = match self.form {
+            Form::Json if text.is_empty() => return None,
+            Form::Text | Form::Json => return Some(text.into()),
+            Form::QuotedText => Value::from(text),
+            Form::List { is_of_strings } => {
+                let item = |(_, text): &(String, String)| {
+                    let parsed = text.parse().ok().filter(|_| !is_of_strings);
+                    parsed.unwrap_or_else(|| Value::from(text.as_str()))
+                };
+                let own = pairs.iter().filter(|(name, _)| *name == self.name);
+                own.map(item).collect()
+            }
+        };
+        Some(json.to_string().into_bytes())
     }
 
     fn of_json(&self, json: &RawValue) -> Result<Vec<u8>, String> {
@@ -107,7 +135,7 @@ impl Parameter {
             Form::Text => serde_json::from_str(json.get())
                 .map(String::into_bytes)
                 .map_err(|_| format!("the body is invalid: {} must be a string", self.name)),
-            Form::QuotedText | Form::Json => Ok(json.get().into()),
+            Form::QuotedText | Form::List { .. } | Form::Json => Ok(json.get().into()),
         }
     }
 }
@@ -140,7 +168,7 @@ impl Binding {
         match (id, key["x-single"] == true) {
             (None, false) => {
                 return Err(format!(
-                    "needs a parameter for the entity's id, with a name that {name} does not have"
+                    "needs a {{parameter}} for the entity's id, with a name that {name} lacks"
                 ));
             }
             (Some(id), true) => return Err(format!("has the parameter {id}, which {name} lacks")),
@@ -182,8 +210,8 @@ impl Binding {
         for parameter in &self.parameters {
             let name = &parameter.name;
             given.push(match (parameter.is_in_path, self.has_body) {
-                (true, _) => last(path, name).and_then(|text| parameter.of_text(text)),
-                (_, false) => last(query, name).and_then(|text| parameter.of_text(text)),
+                (true, _) => parameter.of_url(path),
+                (_, false) => parameter.of_url(query),
                 (_, true) => (members.get(name).map(|json| parameter.of_json(json))).transpose()?,
             });
         }
@@ -290,6 +318,16 @@ mod tests {
         ];
         let args = arguments("GET", &query, r#"{"limit": 1}"#);
         assert_eq!(args.unwrap(), r#"board.:a b|7|5|"null""#);
+    }
+
+    #[test]
+    fn a_list_takes_every_value_of_its_name() {
+        let query = [("a", "1"), ("b", "2"), ("a", "x")].map(|(a, b)| (a.into(), b.into()));
+        for (items, expected) in [("string", r#"["1","x"]"#), ("integer", r#"[1,"x"]"#)] {
+            let schema = json!({"type": "array", "items": {"type": items}});
+            let parameter = Parameter::of("a", &schema, &Manifest::default());
+            assert_eq!(parameter.of_url(&query).unwrap(), expected.as_bytes());
+        }
     }
 
     #[test]

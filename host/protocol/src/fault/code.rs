@@ -237,7 +237,7 @@ codes! {
         status: 409,
         effect: Effect::Unknown,
         is_kept: false,
-        exposure: Exposure::Fixed(
+        exposure: Exposure::UnlessDeclared(
             409,
             "an earlier attempt of this request has taken another course, and its changes stay",
         ),

@@ -4,7 +4,7 @@
 //! The nodes keep that rollout's record, so that a return to the earlier version can still restore
 //! keys.
 
-use vnode_ring::{Release, Versions};
+use vnode_ring::{NodeName, Release, Versions};
 use vnode_runtime::join_all;
 use vnode_runtime::peer::rpc;
 
@@ -17,18 +17,24 @@ vnode_runtime::rpc! {
 }
 
 impl RolloutManager {
-    /// That rollout, if any live node still has its record.
-    pub async fn replaced_rollout(&self, service: &str) -> Option<(u64, Release)> {
+    /// That rollout, if any live node still has its record, and the live nodes that do not.
+    pub async fn replaced_rollout(&self, service: &str) -> Option<((u64, Release), Vec<NodeName>)> {
         let view = self.runtime.view();
         let request = &FindReplaced {
             service: service.to_owned(),
         };
-        let others = view.nodes().iter();
-        let others = others.filter(|node| *node != view.me() && view.is_up(node));
-        let calls = others.map(|node| rpc::call(&self.runtime, node, request));
-        let found = join_all(calls.collect()).await.into_iter().flatten();
-        let found = found.chain([self.replaced_rollout_here(service)]);
-        found.flatten().max_by_key(|(id, _)| *id)
+        let me = view.me();
+        let live = Vec::from_iter(view.nodes().iter().filter(|node| view.is_up(node)));
+        let find = async |node: &NodeName| match node == me {
+            true => self.replaced_rollout_here(service),
+            false => rpc::call(&self.runtime, node, request).await.ok()?,
+        };
+        let found = join_all(Vec::from_iter(live.iter().map(|node| find(node)))).await;
+        let latest = found.iter().flatten().max_by_key(|(id, _)| *id)?.clone();
+        let answers = live.into_iter().zip(found);
+        let lacking = answers.filter(|(_, own)| own.as_ref().is_none_or(|(id, _)| *id != latest.0));
+        let lacking = lacking.map(|(node, _)| node.clone()).collect();
+        Some((latest, lacking))
     }
 
     /// Answers [`FindReplaced`].

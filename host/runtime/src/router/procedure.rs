@@ -268,7 +268,8 @@ async fn begin(
         (number, version),
         &invoke.input,
     );
-    if guarded.is_some() {
+    // Only results of the new version are kept.
+    if (guarded.as_ref()).is_some_and(|(_, new)| !new.as_ref().is_some_and(Candidate::is_settled)) {
         calls.forbid_reuse();
     }
     let (version, candidate) = guarded.unwrap_or_else(|| (Arc::clone(version), None));

@@ -74,7 +74,7 @@ async fn replaced_writes(node: &Shared, name: &str, restore: bool) -> Result<api
         return Err(Problem::conflict(detail).hint("`host guest show` shows the last rollout"));
     }
     let found = node.rollouts().replaced_rollout(service.name()).await;
-    let (id, before) = found.ok_or_else(|| {
+    let ((id, before), lacking) = found.ok_or_else(|| {
         let detail = format!("no node has a record of the writes of {replaced}");
         Problem::not_found(detail)
             .hint("only a guarded rollout has one, until it is finalized or the nodes restart")
@@ -89,10 +89,13 @@ async fn replaced_writes(node: &Shared, name: &str, restore: bool) -> Result<api
     }
     let mut writes = unchecked_writes(node, &service, id, restore).await?;
     if restore || !writes.kept.is_empty() {
-        let gap =
-            format!("the writes of {replaced} were recorded only until the next deploy began");
-        writes.gaps.push(gap);
+        writes.gaps.push(format!(
+            "the writes of {replaced} were recorded only until the next deploy began, and once its \
+             guard had ended, only for the commands that it added"
+        ));
     }
+    let no_record = |node| format!("{node}: the node has no record of the writes of {replaced}");
+    writes.gaps.extend(lacking.iter().map(no_record));
     Ok(writes)
 }
 

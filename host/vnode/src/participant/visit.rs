@@ -128,15 +128,16 @@ impl Visitor<'_> {
     }
 
     fn read_for_cache(&mut self, name: &[u8]) -> Result<Answer, Stop> {
+        let is_settled = self.trial.is_settled(self.runner);
         let (read, used) = usage::watch(|| self.read(name));
-        let ((reply, stamp), guest) = (read?, &self.runner.serving().guest);
+        let ((reply, stamp), guest) = (read?, &self.runner.version().guest);
         // Otherwise the command could have read other entities too.
         let is_confined =
             guest.server().is_none() && self.runner.service().placement.hash != HashId::Single;
         let is_repeatable = guest.manifest().reports_usage
             && is_confined
             && !used.is_volatile
-            && !self.trial.is_active()
+            && is_settled
             && Fault::of_reply(&reply).is_none_or(|fault| !fault.is_unkept())
             && matches!(self.ended, Some(Ended::Ok | Ended::Error));
         let reuse = match (is_repeatable, used.is_personal) {

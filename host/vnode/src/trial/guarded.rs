@@ -7,6 +7,7 @@ use vnode_replica::entities::shared::{self, FILL};
 use vnode_replica::tables::latest;
 use vnode_ring::rollout::guard::Distance;
 use vnode_store::RowKey;
+use vnode_wasm::usage::{self, Usage};
 use vnode_wasm::{
     Budget, CommandRef, CoveragePage, Done, GuestError, Instance, Prepared, VnodeState,
 };
@@ -138,6 +139,8 @@ pub(super) fn serve_old(
     job: &Job<'_>,
     budget: Duration,
 ) -> Result<Done<CoveragePage>, Stopped> {
+    // The new version may answer the next time.
+    usage::note(Usage::VOLATILE);
     let job = job.for_old(guard);
     let prepared = runner.call(job.number, true, |instance| job.prepare(instance, budget))?;
     if prepared.is_ok() && runner.service().is_strong() {

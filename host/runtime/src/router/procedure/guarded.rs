@@ -16,7 +16,10 @@ impl Procedure<'_> {
         };
         let whole = match stepper.step(&self.log).await {
             Ok(whole) => whole,
-            Err(error) => return candidate.failed(&error),
+            Err(error) => {
+                self.calls.forbid_reuse();
+                return candidate.failed(&error);
+            }
         };
         let preferred = candidate.is_preferred().then(|| whole.clone());
         let new = candidate.comparable(whole, step);
@@ -41,7 +44,7 @@ impl Procedure<'_> {
         if let Some(whole) = preferred {
             *step = whole;
             // An added field may be all that depends on the user (invariant 37).
-            self.serving.share_identity_use(&stepper);
+            self.serving.share_usage(&stepper);
         }
         match step.is_waiting() {
             true => self.candidate = Some((stepper, candidate)),

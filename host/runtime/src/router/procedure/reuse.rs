@@ -11,7 +11,6 @@ use vnode_protocol::descriptor::{CommandKind, CommandSpec};
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_ring::ClusterMap;
 use vnode_ring::rollout::Stage;
-use vnode_ring::service::Guarding;
 use vnode_wasm::usage::Usage;
 
 use super::calls::Footprint;
@@ -43,10 +42,10 @@ pub(super) enum Found {
     Nothing(bool),
 }
 
-/// Whether a rollout needs to see a service's calls, or has not reached all partitions.
+/// Whether a rollout has not reached all partitions. It needs to see the service's calls.
 fn is_changing(map: &ClusterMap, service: &str) -> bool {
     let rollout = map.versions().get(service).and_then(|one| one.under_way());
-    rollout.is_some_and(|one| one.stage != Stage::Done || map.guarding(service) == Guarding::On)
+    rollout.is_some_and(|one| one.stage != Stage::Done)
 }
 
 impl<'a> Reusable<'a> {
@@ -198,6 +197,7 @@ mod tests {
     use super::*;
 
     type Call = (Option<&'static str>, HttpRequest);
+    type Change = fn(&mut Call);
 
     fn key(used: Usage, change: impl Fn(&mut Call)) -> Key {
         let request = HttpRequest {
@@ -217,7 +217,7 @@ mod tests {
     #[test]
     fn an_input_is_in_the_key_exactly_if_it_was_used() {
         let (headers, has_client) = (HeaderSet::of("cookie"), true);
-        let inputs: [(Usage, fn(&mut Call)); 3] = [
+        let inputs: [(Usage, Change); 3] = [
             (Usage::PERSONAL, |call| call.0 = Some("ada")),
             (
                 Usage {
@@ -244,7 +244,7 @@ mod tests {
 
     #[test]
     fn the_url_is_always_in_the_key() {
-        let changes: [fn(&mut Call); 3] = [
+        let changes: [Change; 3] = [
             |call| call.1.path.push('/'),
             |call| call.1.query.push('x'),
             |call| call.1.params.push(("origin".into(), "http://other".into())),

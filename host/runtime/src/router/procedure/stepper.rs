@@ -99,9 +99,9 @@ impl<'a> Stepper<'a> {
         self.used
     }
 
-    /// Makes this run personal if the other one is.
-    pub(super) fn share_identity_use(&mut self, other: &Stepper<'_>) {
-        self.used.is_personal |= other.used.is_personal;
+    /// Makes this run depend on all inputs that the other one has used.
+    pub(super) fn share_usage(&mut self, other: &Stepper<'_>) {
+        self.used |= other.used;
     }
 
     /// Whether the procedure waits in an instance that no new procedure can enter.
