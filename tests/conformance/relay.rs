@@ -2,6 +2,7 @@
 //! tests/guests/relay.
 
 use std::net::TcpStream;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use tests::Node;
@@ -21,6 +22,13 @@ pub(crate) fn relays(node: &Node) {
     relay.streams();
     relay.races();
     relay.uploads();
+    relay.shares_a_token();
+    relay.keeps_time();
+    tests::eventually("the log has the forgotten error", || {
+        let log = node.must(&["logs", "parity"]);
+        let errors = ["unhandled rejection: RangeError", "failed: OverflowError"];
+        errors.into_iter().find(|error| log.contains(error))
+    });
     relay.endpoint.assert_idle();
 }
 
@@ -86,6 +94,69 @@ impl Relay {
         stalled.until_closed();
         self.endpoint.accept().0.answer("200 OK", "b");
         assert_eq!(client.until_closed(), format!("1\r\nb\r\n{LAST_CHUNK}"));
+    }
+
+    /// A fetch outlives the request that gives up on it, and serves the next. That one is then
+    /// replayed in an instance without the token, and must not repeat its `POST`.
+    fn shares_a_token(&self) {
+        // The requests of one connection meet in one instance.
+        let mut client = Peer::new(TcpStream::connect(self.site.address()).unwrap());
+        let rest = format!("HTTP/1.1\r\nhost: a\r\nto: {}\r\n\r\n", self.endpoint.url);
+        client.send(&format!("GET /relay/hurried {rest}"));
+        client.until("\r\n\r\nnone");
+        let (mut issuer, _) = self.endpoint.accept();
+        client.send(&format!("POST /relay/charged {rest}"));
+        issuer.answer("200 OK", "first");
+        // Load may move a request to another instance, which then fetches a token of its own.
+        let serve = || {
+            let heads = std::iter::repeat_with(|| {
+                let (mut source, head) = self.endpoint.accept();
+                source.answer(
+                    "200 OK",
+                    if head.starts_with("POST") {
+                        "paid"
+                    } else {
+                        "second"
+                    },
+                );
+                head
+            });
+            let heads = heads.take_while(|head| !head.starts_with("DELETE"));
+            heads.filter(|head| head.starts_with("POST")).count()
+        };
+        std::thread::scope(|scope| {
+            let payments = scope.spawn(serve);
+            client.until("\r\n\r\npaid.");
+            Site::at(&self.endpoint.url).send("DELETE /", "");
+            assert_eq!(payments.join().unwrap(), 1);
+        });
+    }
+
+    /// The clock advances during a fetch, and a client's retry sees the same time.
+    fn keeps_time(&self) {
+        let now_ms = || {
+            SystemTime::now()
+                .duration_since(UNIX_EPOCH)
+                .unwrap()
+                .as_millis()
+        };
+        let plain = self.site.with("to", &self.endpoint.url);
+        let keyed = plain.with("idempotency-key", "timed");
+        let times = [&plain, &keyed, &keyed].map(|site| {
+            std::thread::scope(|scope| {
+                let client = scope.spawn(|| site.send("POST /relay/timed", "").text);
+                let (mut source, _) = self.endpoint.accept();
+                let begun = now_ms();
+                tests::eventually("time has passed", || (now_ms() > begun + 1).then_some(()));
+                source.answer("200 OK", "");
+                (begun, client.join().unwrap().parse::<u128>().unwrap())
+            })
+        });
+        assert!(
+            times[..2].iter().all(|(begun, seen)| seen > begun),
+            "{times:?}"
+        );
+        assert_eq!(times[1].1, times[2].1);
     }
 
     /// Each byte reaches the endpoint before the client sends the next.

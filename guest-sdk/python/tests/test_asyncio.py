@@ -57,9 +57,8 @@ async def the_loser_of_a_race_cancels_what_it_awaits() -> object:
     return task.cancelled()
 
 
-async def a_procedure_does_not_wait_for_its_tasks() -> object:
-    task = asyncio.create_task(after(9))
-    return await asyncio.to_thread(task.done)
+async def a_function_for_a_thread_runs_at_once() -> object:
+    return await asyncio.to_thread(len, "abc")
 
 
 @pytest.mark.filterwarnings("error")
@@ -71,7 +70,7 @@ async def a_procedure_does_not_wait_for_its_tasks() -> object:
         (results_come_as_completed, [1, 2, 3, 4], 4),
         (a_failure_cancels_its_group, True, 2),
         (the_loser_of_a_race_cancels_what_it_awaits, True, 1),
-        (a_procedure_does_not_wait_for_its_tasks, False, 0),
+        (a_function_for_a_thread_runs_at_once, 3, 0),
     ],
 )
 def test_a_procedure(body: Callable[[], Awaitable[object]], result: object, seconds: int) -> None:

@@ -152,6 +152,8 @@ class ProcedureRun(Generic[T]):
 
     def __init__(self, awaitable: Awaitable[T]) -> None:
         self.operations = Operations()
+        self.on_answer: Callable[[ProcedureRun[T], Callable[[], T]], None] | None = None
+        """Gets a function that returns or raises the result, if the run goes on after that."""
         if in_event_loop and isinstance(awaitable, Awaitable):
             awaitable = in_event_loop(awaitable, self)
         self.task: Task[T] = Task(awaitable)
@@ -190,9 +192,20 @@ class ProcedureRun(Generic[T]):
 
     def awaits_host(self) -> bool:
         """During a round, whether the host will have a result for a later one."""
+        return self.operations.has_new() or any(one.result is None for one in self._slots())
+
+    def goes_on_after(self, result: Callable[[], T]) -> bool:
+        """During a round, whether a run that has its result has work left. If so, it answers."""
+        if self.on_answer is None or not self.operations.has_work(self._slots()):
+            return False
+        if not self.operations.has_answered:
+            self.operations.has_answered = True
+            self.on_answer(self, result)
+        return True
+
+    def _slots(self) -> list[Slot]:
         running = _runtime.transaction
-        slots = self._open + (running.slots if isinstance(running, _Round) else [])
-        return self.operations.has_new() or any(one.result is None for one in slots)
+        return self._open + (running.slots if isinstance(running, _Round) else [])
 
     def spawn(self, awaitable: Awaitable[object]) -> None:
         """Runs something beside the procedure, from later in this round until either ends."""

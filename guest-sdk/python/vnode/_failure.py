@@ -17,6 +17,14 @@ def as_error(exception: BaseException) -> Error:
     return Error(explain(exception))
 
 
+def log_unhandled(exception: BaseException) -> None:
+    """Logs an exception that no caller gets."""
+    what = exception.code if isinstance(exception, Error) else type(exception).__name__
+    log.error(
+        " at ".join([f"a task that nothing awaits has failed: {what}", *_places(exception)[:1]])
+    )
+
+
 def explain(exception: BaseException) -> str:
     """One line. The source location comes first, because the host truncates a long message."""
     place, why = _places(exception)[0], str(exception)

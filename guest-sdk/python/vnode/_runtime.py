@@ -195,7 +195,8 @@ index_name: Callable[[str, str], str] = "{}.{}".format
 def now_ms() -> int:
     """When the command or procedure began, in milliseconds since 1970.
 
-    In a workflow, it is the time at which its last step finished.
+    In a procedure, it advances when a fetch or a sleep ends. In a workflow, it is the time at which
+    its last step finished.
     """
     if transaction is IDLE:
         _outside()

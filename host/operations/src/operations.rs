@@ -14,7 +14,7 @@ use tokio::sync::{oneshot, watch};
 use vnode::memory_budget::Reservation;
 use vnode_outbound::{Body, Error, Headers, Payload, Response};
 use vnode_protocol::resp::{Protocol, write};
-use vnode_wasm::app::Operation;
+use vnode_wasm::app::{ANSWER, Operation};
 
 use crate::action::{Action, Fetch};
 use crate::batches::batches;
@@ -46,6 +46,7 @@ pub struct Operations<'a> {
     response: Option<oneshot::Sender<Streamed>>,
     is_route: bool,
     has_responded: bool,
+    responses_received: usize,
     is_client_gone: watch::Sender<bool>,
     /// Why no operation may begin any more.
     shutdown: Option<Error>,
@@ -101,6 +102,7 @@ impl<'a> Operations<'a> {
             response,
             is_route,
             has_responded: false,
+            responses_received: 0,
             is_client_gone: watch::Sender::new(false),
             shutdown: None,
         }
@@ -109,6 +111,12 @@ impl<'a> Operations<'a> {
     /// Whether the head of a response has been sent.
     pub fn has_responded(&self) -> bool {
         self.has_responded
+    }
+
+    /// The number of fetches whose response has arrived.
+    #[doc(hidden)]
+    pub fn responses_received(&self) -> usize {
+        self.responses_received
     }
 
     /// Whether the procedure's web client has left.
@@ -162,6 +170,11 @@ impl<'a> Operations<'a> {
     fn start(&mut self, operation: &Operation) -> Result<Work<'a>, Error> {
         self.shutdown.clone().map_or(Ok(()), Err)?;
         let nothing = || ready(Ok(Done::Nothing)).boxed();
+        if operation.name == ANSWER {
+            // The driver has passed it on, so a client that leaves now aborts nothing.
+            self.response = None;
+            return Ok(nothing());
+        }
         Ok(match Action::parse(&operation.name, &operation.options)? {
             Action::Fetch(fetch) => self.fetch(fetch, operation)?,
             Action::Read { body, all: true } => self
@@ -307,6 +320,7 @@ impl<'a> Operations<'a> {
                 write::nil(&mut out, Protocol::Resp3);
             }
             Ok(Done::Fetched(response, memory, is_batched, length)) => {
+                self.responses_received += 1;
                 write::bulk(&mut out, fetch::describe(&response).as_bytes());
                 self.fetches
                     .entry(id)

@@ -248,6 +248,11 @@ impl Engine {
         self.open.iter_mut().for_each(|one| one.forget_checkpoint());
     }
 
+    /// Notes that the caller has got its answer, although the procedure goes on.
+    pub fn note_answered(&mut self, now: Duration) {
+        self.timer.note_answered(now);
+    }
+
     /// The time since the start at which the driver must call [`on_alarm`](Self::on_alarm),
     /// whatever it is doing then.
     pub fn alarm(&self) -> Duration {

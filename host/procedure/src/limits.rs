@@ -36,6 +36,8 @@ pub enum Limit {
     Conflicts(Duration),
     /// Its client has left this long ago.
     ClientGone(Duration),
+    /// It has answered its caller this long ago.
+    Answered(Duration),
     /// Its node or its service began to stop this long ago.
     Stopping(Duration),
 }
@@ -50,6 +52,7 @@ impl Limit {
                 "the time limit of a procedure that keeps meeting conflicts",
             ),
             Limit::ClientGone(time) => (time, "the time limit after the client has left"),
+            Limit::Answered(time) => (time, "the time limit for work after the answer"),
             Limit::Stopping(time) => (time, "the time limit while the service stops"),
             _ => return None,
         })

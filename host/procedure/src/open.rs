@@ -2,7 +2,6 @@
 //! ended; see wit/operations.wit.
 
 use std::collections::BTreeMap;
-use std::mem;
 use std::time::Duration;
 
 use crate::limits::{BYTES_MAX, CALLS_MAX, Limit, ROUNDS_MAX};
@@ -38,8 +37,6 @@ pub struct Concurrent {
 /// How to begin a round, and then wait until any entry has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Begin {
-    /// False if the round runs again after a conflict, so that its operations have begun already.
-    pub has_new_operations: bool,
     /// The number of its first call. The others follow.
     pub first_call: u64,
     /// Whether to give up the reserved entities, which must not wait for an operation.
@@ -70,8 +67,6 @@ pub(crate) struct Open {
     /// The results that the guest must get again after a conflict.
     ended: BTreeMap<Entry, Vec<u8>>,
     checkpoint: Option<Checkpoint>,
-    /// Whether the next round is that of the checkpoint again.
-    is_rewound: bool,
 }
 
 impl Open {
@@ -86,8 +81,7 @@ impl Open {
             1..=CALLS_MAX => {}
             _ => return Err(Limit::OpenCalls),
         }
-        let has_new_operations = !mem::take(&mut self.is_rewound);
-        if has_new_operations && !asked.operations.is_empty() {
+        if !asked.operations.is_empty() {
             let operations = asked.operations.iter().map(|id| Entry::Operation(*id));
             self.entries
                 .extend(operations.map(|one| (one, ENTRY_BYTES)));
@@ -114,7 +108,6 @@ impl Open {
             return Err(Limit::OpenBytes);
         }
         Ok(Begin {
-            has_new_operations,
             first_call,
             releases: self.checkpoint.is_none() || self.calls_running == 0,
             has_results: !self.ended.is_empty(),
@@ -133,7 +126,7 @@ impl Open {
 
     pub(crate) fn rewind(&mut self) {
         if let Some(to) = self.checkpoint.take() {
-            (self.entries, self.ended, self.is_rewound) = (to.entries, to.ended, true);
+            (self.entries, self.ended) = (to.entries, to.ended);
         }
     }
 

@@ -119,6 +119,20 @@ fn a_concurrent_procedure_outlives_its_client_by_thirty_seconds() {
 }
 
 #[test]
+fn a_procedure_goes_on_for_thirty_seconds_after_its_answer() {
+    for kind in [Kind::Call, Kind::Step] {
+        let answering = |engine: &mut Engine, now| {
+            if now == seconds(100) {
+                engine.note_answered(now);
+            }
+            Surroundings::default()
+        };
+        let ended = expiry(sleeping(kind, Duration::ZERO), answering);
+        assert_eq!(ended, (130, Limit::Answered(seconds(30))));
+    }
+}
+
+#[test]
 fn a_stop_first_fails_the_operations_and_then_the_procedure_unless_it_is_called_off() {
     let mut engine = sleeping(Kind::Step, Duration::ZERO);
     let mut at = |second, is_stopping| {
@@ -208,7 +222,6 @@ fn a_conflict_repeats_the_reads_but_an_earlier_operation_only_ends_again() {
     };
     let mut engine = started(Kind::Call);
     let first = Begin {
-        has_new_operations: true,
         first_call: 1,
         releases: false,
         has_results: false,
@@ -243,13 +256,16 @@ fn a_conflict_repeats_the_reads_but_an_earlier_operation_only_ends_again() {
         Ok(Action::Step)
     );
     let again = Begin {
-        has_new_operations: false,
         first_call: 2,
         releases: false,
         has_results: true,
     };
+    let only_read = Concurrent {
+        operations: Vec::new(),
+        ..read()
+    };
     assert_eq!(
-        engine.on(concurrently(read(), false)),
+        engine.on(concurrently(only_read, false)),
         Ok(Action::Begin(again))
     );
     let resumed = engine.on(ended(&[], &[]));

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use crate::{Limit, Rule, applies};
 
-/// How long a procedure may last until it is concurrent, or after its client has left.
+/// How long a procedure may last until it is concurrent, after its client has left, and after its
+/// answer.
 pub(crate) const TIME_MAX: Duration = Duration::from_secs(30);
 /// How long a concurrent procedure or a workflow's step may last.
 const LIFETIME: Duration = Duration::from_secs(3600);
@@ -65,6 +66,7 @@ struct Watch {
     concurrent: Duration,
     checked: Duration,
     client_gone: Option<Duration>,
+    answered: Option<Duration>,
     stopping: Option<Duration>,
 }
 
@@ -88,8 +90,16 @@ impl Timer {
             concurrent: now,
             checked: now,
             client_gone: None,
+            answered: None,
             stopping: None,
         });
+    }
+
+    pub(crate) fn note_answered(&mut self, now: Duration) {
+        self.note_concurrent(now);
+        if let Some(watch) = &mut self.watch {
+            watch.answered = Some(now);
+        }
     }
 
     /// When the current period ends, unless that limit is lifted.
@@ -134,6 +144,8 @@ impl Watch {
             Err(Limit::Time(LIFETIME))
         } else if has_passed(self.client_gone, TIME_MAX) {
             Err(Limit::ClientGone(TIME_MAX))
+        } else if has_passed(self.answered, TIME_MAX) {
+            Err(Limit::Answered(TIME_MAX))
         } else if has_passed(self.stopping, 2 * GRACE) {
             Err(Limit::Stopping(2 * GRACE))
         } else {

@@ -4,17 +4,21 @@
 //! host also keeps a [`Log`], from which another instance can reach the same point.
 
 mod comparison;
+mod course;
 mod example;
 mod pruning;
+mod request;
+mod resync;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use vnode_protocol::app::additions::Additions;
-use vnode_wasm::app::{Call, Context, Cursor, Input, Operation, ProcedureInstance, Progress};
+use vnode_wasm::app::{Call, Context, Input, Operation, ProcedureInstance, Progress};
 use vnode_wasm::{Budget, GuestError, thread_cpu_time};
 
 pub use self::comparison::Candidate;
+use self::course::Course;
 use crate::guest_version::GuestVersion;
 
 /// A replay lets its executor do other work after this time.
@@ -50,6 +54,8 @@ pub struct Round {
     pub calls: Vec<Call>,
     /// The results for its next round.
     pub results: Vec<Vec<u8>>,
+    /// When those arrived, if the procedure's clock advances with them.
+    pub now_ms: Option<u64>,
 }
 
 impl Log {
@@ -69,37 +75,6 @@ impl Log {
             .then_some(())
             .ok_or_else(|| GuestError::Contract(why.into()))
     }
-
-    /// Runs the round at `cursor`. Returns `None` if that was the replay of a finished round.
-    fn run(
-        &self,
-        instance: &mut ProcedureInstance,
-        cursor: &mut Cursor,
-        budget: Duration,
-        is_quiet: bool,
-    ) -> Result<Option<Progress>, GuestError> {
-        let round = |back| {
-            self.rounds
-                .get(cursor.rounds().checked_sub(self.dropped + back)?)
-        };
-        let (previous, logged): (Option<&Round>, Option<&Round>) = (round(1), round(0));
-        let is_quiet = is_quiet || logged.is_some();
-        instance.enter(&self.context, budget);
-        let progress = match previous {
-            None => instance.start((self.id, &self.name), &self.input, cursor, is_quiet)?,
-            Some(round) => instance.resume(self.id, &round.results, cursor, is_quiet)?,
-        };
-        let additions = self.additions.as_deref();
-        match logged {
-            None => Ok(Some(progress)),
-            Some(logged) if comparison::repeats(&progress, logged, additions) => Ok(None),
-            _ => Err(GuestError::Contract(format!(
-                "{} made other calls when it was replayed; a procedure must not depend on global \
-                 variables or on the order of a hash map",
-                self.name
-            ))),
-        }
-    }
 }
 
 /// One guest version's run of a procedure.
@@ -108,7 +83,7 @@ pub struct Execution {
     /// Whether the guest's log lines are dropped.
     is_quiet: bool,
     place: Place,
-    cursor: Cursor,
+    course: Course,
     /// Whether a round in an instance of its own has exceeded [`LIGHT_ROUND`].
     is_heavy: bool,
     slowest_round: Duration,
@@ -137,7 +112,7 @@ impl Execution {
             version,
             is_quiet: false,
             place: Place::Nowhere,
-            cursor: Cursor::default(),
+            course: Course::default(),
             is_heavy: false,
             slowest_round: Duration::ZERO,
             is_in_spare: false,
@@ -147,13 +122,17 @@ impl Execution {
     /// A run that has replayed the finished rounds of a whole log in an instance of its own.
     ///
     /// # Errors
-    /// If the guest fails, or takes other steps.
+    /// If the guest fails.
     pub fn replayed(version: Arc<GuestVersion>, log: &Log) -> Result<Execution, GuestError> {
         let budget = version.guest.limits().command_budget;
         let mut instance = Box::new(ProcedureInstance::new(&version.guest, 0, budget)?);
         let mut execution = Execution::new(version);
-        for _ in &log.rounds {
-            log.run(&mut instance, &mut execution.cursor, budget, true)?;
+        // If the replay leaves the log, the next step does the rest.
+        while execution.course.is_replaying(log) {
+            let guest = (&*execution.version.guest, &mut *instance);
+            if execution.course.run(log, guest, budget, true)?.is_some() {
+                return Err(GuestError::Contract("the replay has ended early".into()));
+            }
         }
         execution.place = Place::Private(instance);
         Ok(execution)
@@ -166,7 +145,13 @@ impl Execution {
 
     /// Whether the procedure has begun an operation.
     pub fn is_concurrent(&self) -> bool {
-        self.cursor.is_concurrent()
+        self.course.is_concurrent()
+    }
+
+    /// Whether its replay has made other requests than the log has. It then gets other rounds than
+    /// the log's, and cannot be compared with another version round by round.
+    pub fn has_left_log(&self) -> bool {
+        self.course.has_left_log()
     }
 
     /// Whether an instance holds the procedure, so that its next round needs no replay.
@@ -209,7 +194,7 @@ impl Execution {
         shared.generation += u64::from(shared.instance.is_none());
         if !matches!(was, Place::Shared { generation, .. } if generation == shared.generation) {
             log.check_whole()?;
-            self.cursor = Cursor::default();
+            self.course = Course::default();
         }
         let mut instance = match shared.instance.take() {
             Some(instance) => instance,
@@ -217,7 +202,8 @@ impl Execution {
         };
         let slice = Budget::new(REPLAY_SLICE);
         let progress = loop {
-            let progress = log.run(&mut instance, &mut self.cursor, budget, self.is_quiet)?;
+            let guest = (&*version.guest, &mut *instance);
+            let progress = self.course.run(log, guest, budget, self.is_quiet)?;
             if progress.is_some() || slice.left().is_none() {
                 break progress;
             }
@@ -250,7 +236,7 @@ impl Execution {
             self.leave();
             let spare = self.version.procedures.take_spare();
             self.is_in_spare = spare.is_some();
-            self.cursor = Cursor::default();
+            self.course = Course::default();
             self.place = spare.map_or(Place::Nowhere, |one| Place::Private(Box::new(one)));
         }
         self.slowest_round = Duration::ZERO;
@@ -273,13 +259,14 @@ impl Execution {
             Some(instance) => instance,
             None => {
                 log.check_whole()?;
-                self.cursor = Cursor::default();
+                self.course = Course::default();
                 Box::new(ProcedureInstance::new(&self.version.guest, 0, budget)?)
             }
         };
         let progress = loop {
             let begun = thread_cpu_time();
-            let progress = log.run(&mut instance, &mut self.cursor, budget, self.is_quiet);
+            let guest = (&*self.version.guest, &mut *instance);
+            let progress = self.course.run(log, guest, budget, self.is_quiet);
             let used = thread_cpu_time().saturating_sub(begun);
             self.slowest_round = self.slowest_round.max(used);
             self.is_heavy |= used >= LIGHT_ROUND;
@@ -287,7 +274,9 @@ impl Execution {
                 break progress;
             }
         };
-        let can_return = self.is_concurrent() && slot.is_some() && !self.is_heavy && log.is_whole();
+        // After another replay, it would leave its log again.
+        let is_movable = !self.is_heavy && log.is_whole() && !self.has_left_log();
+        let can_return = self.is_concurrent() && slot.is_some() && is_movable;
         if progress.is_waiting() && !can_return {
             self.place = Place::Private(instance);
         } else if !progress.is_waiting() || instance.cancel(log.id).is_ok() {

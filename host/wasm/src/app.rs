@@ -1,5 +1,7 @@
 //! Reads the manifest of a web application, and runs its procedures; see wit/app.wit.
 
+mod progress;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +11,7 @@ use vnode_protocol::descriptor::{Aggregate, CommandKind, CommandSpec, Descriptor
 use vnode_protocol::resp::wire::{self, ReplyLimits};
 use wasmtime::Store;
 
+pub use self::progress::{ANSWER, Cursor, Progress};
 use crate::guest::{interface, types};
 use crate::imports::Scratch;
 use crate::imports::operations::Collected;
@@ -33,6 +36,15 @@ pub(crate) struct App {
     exports: Option<AppExportIndices>,
     pub(crate) workflows: Option<WorkflowsExportIndices>,
     pub(crate) text: Option<TextExportIndices>,
+    advances_clock: bool,
+}
+
+impl Guest {
+    /// Whether the clock of a procedure advances when one of its operations ends.
+    #[doc(hidden)]
+    pub fn advances_clock(&self) -> bool {
+        self.app().advances_clock
+    }
 }
 
 impl App {
@@ -88,8 +100,9 @@ impl App {
             });
             app.manifest = converted.map_err(LoadError::Invalid)?;
             app.manifest.reports_usage = reports_usage;
-            let declarations = declarations.into_iter().flatten();
-            app.manifest.uploads = declarations
+            let declarations = declarations.unwrap_or_default();
+            app.advances_clock = declarations.iter().any(|(_, one)| one.advances_clock);
+            app.manifest.uploads = (declarations.into_iter())
                 .filter_map(|(name, one)| Some((name, one.upload?)))
                 .collect();
             let component = pre.component().component_type();
@@ -154,67 +167,13 @@ fn convert(described: wit::Manifest, descriptor: &mut Descriptor) -> Result<Mani
     Ok(manifest)
 }
 
-/// What a procedure has done in one round.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Progress {
-    /// The operations that it has begun. There are none if it has finished.
-    pub operations: Vec<Operation>,
-    /// Where it has stopped.
-    pub step: Step,
-}
-
-impl Progress {
-    /// Whether the procedure has not finished.
-    pub fn is_waiting(&self) -> bool {
-        matches!(self.step, Step::Waiting(_))
-    }
-}
-
-/// How far a procedure has come in one instance.
-#[derive(Clone, Copy, Default)]
-pub struct Cursor {
-    rounds: usize,
-    last_operation: u32,
-    /// The next round's stream of random numbers, and its position in that.
-    random: (u64, u64),
-}
-
-impl Cursor {
-    /// The number of rounds that it has run.
-    pub fn rounds(self) -> usize {
-        self.rounds
-    }
-
-    /// Whether it has begun an operation.
-    pub fn is_concurrent(self) -> bool {
-        self.last_operation > 0
-    }
-
-    fn advance(&mut self, operations: &[Operation], drawn: u64) -> Result<(), GuestError> {
-        for Operation { id, .. } in operations {
-            if std::mem::replace(&mut self.last_operation, *id) >= *id {
-                return Err(GuestError::Contract(
-                    "the ids of operations must increase".into(),
-                ));
-            }
-        }
-        self.rounds += 1;
-        // Timing decides how many rounds a concurrent procedure takes, but a client's retry must
-        // draw the same numbers.
-        self.random = match self.is_concurrent() {
-            true => (self.random.0, drawn),
-            false => (self.rounds as u64, 0),
-        };
-        Ok(())
-    }
-}
-
 /// An instance that runs procedures. It is unusable after a failed call.
 pub struct ProcedureInstance {
     store: Store<Scratch>,
     exports: AppExport,
     text: Option<TextExport>,
     reply_limits: ReplyLimits,
+    advances_clock: bool,
 }
 
 impl ProcedureInstance {
@@ -238,6 +197,7 @@ impl ProcedureInstance {
             text,
             store,
             reply_limits: guest.reply_limits(),
+            advances_clock: guest.advances_clock(),
         })
     }
 
@@ -263,7 +223,7 @@ impl ProcedureInstance {
         cursor: &mut Cursor,
         is_quiet: bool,
     ) -> Result<Progress, GuestError> {
-        self.begin_round(cursor.random, is_quiet);
+        self.begin_round(cursor.random(), None, is_quiet);
         let (store, text) = (&mut self.store, self.text.as_ref());
         let called = text.map(TextExport::vnode_host_text).and_then(|exports| {
             Some(match input {
@@ -291,7 +251,8 @@ impl ProcedureInstance {
         cursor: &mut Cursor,
         is_quiet: bool,
     ) -> Result<Progress, GuestError> {
-        self.begin_round(cursor.random, is_quiet);
+        let now_ms = cursor.now_ms().filter(|_| self.advances_clock);
+        self.begin_round(cursor.random(), now_ms, is_quiet);
         let exports = self.text.as_ref().filter(|_| !cursor.is_concurrent());
         let step = match exports.and_then(|exports| Some((exports, text::results(results)?))) {
             Some((exports, results)) => {
@@ -319,7 +280,7 @@ impl ProcedureInstance {
     /// # Errors
     /// If the guest fails.
     pub fn cancel(&mut self, id: u64) -> Result<(), GuestError> {
-        self.begin_round((u64::MAX, 0), true);
+        self.begin_round((u64::MAX, 0), None, true);
         let cancelled = self
             .exports
             .vnode_host_app()
@@ -327,9 +288,9 @@ impl ProcedureInstance {
         cancelled.map_err(|error| failure(&mut self.store, &error))
     }
 
-    fn begin_round(&mut self, (stream, drawn): (u64, u64), is_quiet: bool) {
+    fn begin_round(&mut self, (stream, drawn): (u64, u64), now_ms: Option<u64>, is_quiet: bool) {
         let state = self.store.data_mut();
-        state.begin_round(stream, is_quiet);
+        state.begin_round(stream, now_ms, is_quiet);
         *state.drawn_mut() = drawn;
         state.collected = Collected::default();
         state.collected.operations = Some(Vec::new());
@@ -350,6 +311,13 @@ impl ProcedureInstance {
         operations.shrink_to_fit();
         cursor.advance(&operations, *state.drawn_mut())?;
         let step = self.checked(step, cursor.is_concurrent())?;
+        if let Some(answer) = operations.iter_mut().find(|one| one.name == ANSWER) {
+            let invalid = |why| GuestError::Contract(format!("the answer is invalid: {why}"));
+            let step = progress::answer_of(answer).map_err(invalid)?;
+            if let Step::Replied(sanitized) = self.checked(step, true)? {
+                answer.data = sanitized;
+            }
+        }
         Ok(Progress { operations, step })
     }
 

@@ -1,9 +1,9 @@
 """The interfaces `app` and `signatures`."""
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from typing import Any, TypeAlias
 
 from wit_world import exports
@@ -34,6 +34,8 @@ Step: TypeAlias = list[HostCall] | Response | Replied | Error
 """Where a procedure has stopped."""
 
 _waiting: dict[int, ProcedureRun[Any]] = {}
+_answers: dict[int, Step] = {}
+"""Those of the procedures that go on after them."""
 withheld: list[Step] = []
 """The step that the interface `text` could not express, until the host gets it from `resume`."""
 
@@ -48,6 +50,8 @@ def application() -> app.App:
 class App(exports.App):
     def describe_app(self) -> wit.Manifest:
         usage.declare()
+        if "fetch" in FEATURES:
+            operations.declare("", json.dumps({"advances_clock": True}))
         guest = application()
         named = [one.signature for one in guest.procedures.values()]
         handlers = [
@@ -79,6 +83,7 @@ class App(exports.App):
         return _wit_step(withheld.pop() if withheld else resume(id, results))
 
     def cancel(self, id: int) -> None:
+        _answers.pop(id, None)
         if run := _waiting.pop(id, None):
             run.drop()
 
@@ -96,6 +101,8 @@ def resume(id: int, results: Sequence[bytes | str]) -> Step:
 
 
 def _advance(id: int, run: ProcedureRun[Any], results: Sequence[bytes | str] = ()) -> Step:
+    if "fetch" in FEATURES:
+        run.on_answer = partial(_answer, id)
     try:
         if requested := run.advance(request, results):
             _waiting[id] = run
@@ -103,10 +110,27 @@ def _advance(id: int, run: ProcedureRun[Any], results: Sequence[bytes | str] = (
                 # This JSON is ASCII: the bindings would trap on a lone surrogate.
                 operations.begin(one.id, one.name, json.dumps(one.options), one.data)
             return requested.calls
-        value = run.task.result()
+    except BaseException as exception:
+        _answers.pop(id, None)
+        return as_error(exception)
+    return _answers.pop(id) if id in _answers else _last_step(run.task.result)
+
+
+def _last_step(result: Callable[[], Any]) -> Step:
+    try:
+        value = result()
         return value if isinstance(value, Response) else Replied(value)
     except BaseException as exception:
         return as_error(exception)
+
+
+def _answer(id: int, run: ProcedureRun[Any], result: Callable[[], Any]) -> None:
+    step = _answers[id] = _last_step(result)
+    if isinstance(step, Response):
+        head = {"status": step.status, "headers": step.headers}
+        run.operations.begin("answer", head, step.body)
+    elif isinstance(replied := _wit_step(step), wit.Step_Replied):
+        run.operations.begin("answer", {}, replied.value)
 
 
 def _wit_step(step: Step) -> wit.Step:

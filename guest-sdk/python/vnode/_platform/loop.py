@@ -14,9 +14,9 @@ from math import ceil
 from types import coroutine
 from typing import Any, TypeVar, TypeVarTuple
 
-from .. import _calls, _resp, _runtime, _tasks
+from .. import _calls, _resp, _runtime, _tasks, log
 from .._calls import ProcedureRun
-from .._failure import as_error
+from .._failure import as_error, log_unhandled
 from .._operations import Operation
 from .._tasks import Signal, without_host
 from . import sharing
@@ -26,6 +26,10 @@ Ts = TypeVarTuple("Ts")
 
 # No procedure lasts this long.
 _SLEEP_SECONDS_MAX = 7200
+# How often a task looks whether another procedure has completed a future for it.
+_POLL_SECONDS = 0.005
+# A task that only yields, as in `while True: await asyncio.sleep(0)`, must not hold up the answer.
+_TURNS_MAX = 1000
 _as_completed = asyncio.as_completed
 
 
@@ -67,6 +71,7 @@ class _Task(asyncio.Task[T]):
 
     def __init__(self, awaitable: Awaitable[T], loop: "_Loop", number: int, **options: Any) -> None:
         self._number, self._steps, self._is_dropped = number, awaitable.__await__(), False
+        self.name_of_code: str = getattr(awaitable, "__qualname__", type(awaitable).__name__)
         self._failure: Exception | None = None
         self._outer = self._run()
         super().__init__(self._outer, loop=loop, **options)
@@ -105,11 +110,22 @@ class _Task(asyncio.Task[T]):
                     woken = self.get_loop().create_future()
                     awaited.wake = partial(_resolve, woken)
                     yield from woken
+                elif asyncio.isfuture(awaited) and awaited.get_loop() is not self.get_loop():
+                    yield from _poll(awaited).__await__()
                 else:
                     yield awaited
             except BaseException as thrown:
                 error, self._failure = self._failure or thrown, None
         raise asyncio.CancelledError
+
+
+async def _poll(future: asyncio.Future[Any]) -> None:
+    """Waits for a future of another procedure, such as a task that a global variable holds."""
+    future._asyncio_future_blocking = False
+    while not future.done():
+        if future.get_loop().is_closed():
+            raise RuntimeError(f"this task was cancelled when its request ended: {sharing.ADVICE}")
+        await asyncio.sleep(_POLL_SECONDS)
 
 
 def _resolve(future: asyncio.Future[None]) -> None:
@@ -139,13 +155,15 @@ class _Loop(asyncio.AbstractEventLoop):
     def __init__(self, procedure: ProcedureRun[Any]) -> None:
         self._procedure, self._operations = procedure, procedure.operations
         self._is_woken_by_another = False
-        self._time = _runtime.now_ms() / 1000
+        self._time = 0.0
         self._ready = _Queue()
         # The queues of the SDK's tasks, by the ids of their contexts.
         self._adopted: dict[int, _Queue] = {}
         # By their ids, with their sleeps if those have begun.
         self._timers: dict[int, tuple[asyncio.TimerHandle, Operation | None]] = {}
         self._tasks: dict[_Task[Any], None] = {}
+        # Those that the guest's own code has created, while they run or once they have failed.
+        self._created: dict[_Task[Any], None] = {}
         self._numbers = count()
         self._is_closed = False
 
@@ -161,9 +179,11 @@ class _Loop(asyncio.AbstractEventLoop):
                     self._expire_timers()
                     while self._ready.handles and not main.done():
                         self._ready.run()
-                if main.done():
-                    return main.result()
+                    if main.done():
+                        self._start_created()
                 self._begin_sleeps()
+                if main.done() and not self._goes_on_after(main):
+                    return main.result()
                 is_stuck = not self._procedure.awaits_host()
                 if not is_stuck:
                     yield Signal()
@@ -180,6 +200,28 @@ class _Loop(asyncio.AbstractEventLoop):
         finally:
             with self._running():
                 self.close()
+
+    def _start_created(self) -> None:
+        """Runs the tasks that are ready when the procedure has its result, but not for ever."""
+        for _ in range(_TURNS_MAX if self._created else 0):
+            if not self._ready.handles:
+                return
+            self._ready.run()
+
+    def _goes_on_after(self, main: _Task[Any]) -> bool:
+        """Whether it goes on for tasks that nothing awaits. If not, reports what is lost."""
+        waiting = [task for task in self._created if not task.done()]
+        if waiting and self._procedure.goes_on_after(main.result):
+            return True
+        for task in self._created:
+            if task.done() and task._log_traceback and (error := task.exception()):
+                log_unhandled(error)
+        if waiting and not main.cancelled() and main.exception() is None:
+            log.warn(
+                f"the task {waiting[0].name_of_code} was cancelled when its request ended; await "
+                "it, or use an effect, a schedule or a workflow"
+            )
+        return False
 
     def adopt(self, awaitable: Awaitable[T]) -> Generator[Signal, None, T]:
         steps = self._step_on_demand(awaitable)
@@ -212,6 +254,8 @@ class _Loop(asyncio.AbstractEventLoop):
 
     def _forget(self, task: _Task[Any]) -> None:
         del self._tasks[task]
+        if not task._log_traceback:
+            self._created.pop(task, None)
         # A task that was cancelled before its start has not touched its coroutine.
         self._drop(task)
 
@@ -234,7 +278,7 @@ class _Loop(asyncio.AbstractEventLoop):
     def _begin_sleeps(self) -> None:
         for key, (timer, sleep) in self._timers.items():
             if sleep is None:
-                seconds = min(timer.when() - self._time, _SLEEP_SECONDS_MAX)
+                seconds = min(timer.when() - self.time(), _SLEEP_SECONDS_MAX)
                 ms = ceil(round(max(seconds, 0) * 1000, 2))
                 self._timers[key] = timer, self._operations.begin("sleep", {"ms": ms})
 
@@ -253,10 +297,13 @@ class _Loop(asyncio.AbstractEventLoop):
             self._drop(task)
             without_host(task._outer.close)
         self._tasks.clear()
+        self._created.clear()
         self._ready.handles.clear()
 
     def time(self) -> float:
-        """When the procedure began, or its latest timer has fired."""
+        """The procedure's clock, which is at least at the latest timer that has fired."""
+        if _runtime.transaction is not _runtime.IDLE:
+            self._time = max(self._time, _runtime.now_ms() / 1000)
         return self._time
 
     def call_soon(
@@ -283,7 +330,7 @@ class _Loop(asyncio.AbstractEventLoop):
         *args: *Ts,
         context: Context | None = None,
     ) -> asyncio.TimerHandle:
-        return self.call_at(self._time + delay, callback, *args, context=context)
+        return self.call_at(self.time() + delay, callback, *args, context=context)
 
     def call_at(
         self,
@@ -304,7 +351,9 @@ class _Loop(asyncio.AbstractEventLoop):
         return asyncio.Future(loop=self)
 
     def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
-        return self._start(coro, **options)
+        task = self._start(coro, **options)
+        self._created[task] = None
+        return task
 
     def run_in_executor(
         self, executor: Any, func: Callable[[*Ts], T], *args: *Ts

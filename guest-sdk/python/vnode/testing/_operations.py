@@ -175,6 +175,8 @@ class OpenList:
                 while self._now_ms() < end_ms:
                     yield end_ms
                 return self._now_ms()
+            case "answer":
+                pass
             case "attempt":
                 return 1 + (self._client.step.attempts if self._client.step else 0)
             case "disconnected":

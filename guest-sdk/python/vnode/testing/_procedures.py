@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 from .. import _json
 from .._atomic import ATOMIC
 from .._calls import CommandCall, HostCall, ProcedureRun, Requested
+from .._operations import AFTER_ANSWER_MS
 from .._resp import resp, resp_error
 from .._runtime import Call, HttpRequest, is_instruction
 from .._service import Service
@@ -25,7 +26,11 @@ from ._operations import Chunked, Client, Endpoint, OpenList, Waiting
 T = TypeVar("T")
 _Advance = Callable[[list[bytes]], Requested | None]
 
+_Round = tuple[list[bytes], int, Requested | None]
+"""What a round was resumed with, the time then, and what it has requested."""
+
 _ROUNDS_MAX, _CALLS_MAX, _BYTES_MAX = 256, 4096, 16 << 20
+_CUT_OFF = "the procedure had answered, and its remaining work was stopped after 30 s"
 _LIFETIME_MS, _WITHOUT_CLIENT_MS = 3_600_000, 30_000
 
 
@@ -95,27 +100,36 @@ class ProcedureNode(AtomicNode):
         """Runs a procedure. If it has a name, replays it too."""
         context = MemoryContext(user, self.now_ms, next(self._numbers))
         run, self._reads = ProcedureRun(start()), Reads()
-        rounds: list[tuple[list[bytes], Requested | None]] = []
+        rounds: list[_Round] = []
+        answers: list[tuple[int, Callable[[], T]]] = []
+        run.on_answer = lambda _, result: answers.append((self.now_ms, result))
+        is_concurrent = False
+
+        def time_left() -> float:
+            return answers[0][0] + AFTER_ANSWER_MS - self.now_ms if answers else inf
 
         def advance(results: list[bytes]) -> Requested | None:
             if client and client.step and not client.step.is_awaited:
                 raise Error("the step was aborted", "CANCELLED")
+            if is_concurrent:
+                context.time_ms = self.now_ms
             with self._guest_code(context):
-                rounds.append((results, run.advance(context, results)))
-            if requested := rounds[-1][1]:
+                rounds.append((results, context.time_ms, run.advance(context, results)))
+            if requested := rounds[-1][2]:
                 self._reads.is_interrupted |= bool(requested.operations and self._reads.tags)
                 self._add_round(service, requested.calls, self._reads)
             return requested
 
         try:
             if requested := self._run_in_rounds(service, user, advance):
-                self._run_concurrently(service, user, advance, requested, client or Client())
+                is_concurrent, steps = True, (advance, time_left)
+                self._run_concurrently(service, user, steps, requested, client or Client())
         finally:
             run.drop()
         if replayed_as:
             again = MemoryContext(user, context.time_ms, context.seed)
             self._replay_procedure(replayed_as, ProcedureRun(start()), again, rounds)
-        return run.task.result()
+        return answers[0][1]() if answers else run.task.result()
 
     def _run_in_rounds(
         self, service: str, user: User | None, advance: _Advance
@@ -139,23 +153,26 @@ class ProcedureNode(AtomicNode):
         self,
         service: str,
         user: User | None,
-        advance: _Advance,
+        steps: tuple[_Advance, Callable[[], float]],
         requested: Requested | None,
         client: Client,
     ) -> None:
         """Resumes a procedure whenever anything has ended. The clock moves while nothing can."""
         entries = OpenList(self._fetch, lambda: self.now_ms, client, self._files[service])
-        deadline = self.now_ms + _LIFETIME_MS
+        deadline, (advance, time_left) = self.now_ms + _LIFETIME_MS, steps
         while requested:
             calls = [self._await_call(service, call, user) for call in requested.calls]
             entries.add(requested.operations, calls)
             while not any(results := entries.poll()):
                 if client.has_left:
                     deadline = min(deadline, self.now_ms + _WITHOUT_CLIENT_MS)
+                if time_left() <= 0:
+                    self.logs.append(("warn", _CUT_OFF))
+                    return
                 if self.now_ms >= deadline:
                     why = "a procedure may last an hour, or 30 seconds after its client has left"
                     raise Error(why, "TIMEOUT")
-                self._advance_once(int(min(entries.due_ms, deadline)))
+                self._advance_once(int(min(entries.due_ms, deadline, self.now_ms + time_left())))
             requested = advance(results)
 
     def _advance_once(self, until: int) -> None:
@@ -197,13 +214,17 @@ class ProcedureNode(AtomicNode):
         name: str,
         run: ProcedureRun[Any],
         context: MemoryContext,
-        rounds: list[tuple[list[bytes], Requested | None]],
+        rounds: list[_Round],
     ) -> None:
+        run.on_answer = lambda *_: None
         with self._guest_code(context, is_replay=True):
-            is_same = all(run.advance(context, results) == calls for results, calls in rounds)
+            for results, time_ms, logged in rounds:
+                context.time_ms = time_ms
+                if (replayed := run.advance(context, results)) != logged:
+                    break
             run.drop()
-        if not is_same:
-            why = "a procedure must not depend on global variables or on the order of a set"
+        if _has_other_arguments(replayed, logged):
+            why = "a call must not depend on global variables or on the order of a set"
             raise AssertionError(f"{name} made other calls when it was replayed; {why}")
 
     def _result_of(self, service: str, call: HostCall, user: User | None) -> bytes:
@@ -244,3 +265,16 @@ class ProcedureNode(AtomicNode):
                 return _functions.mac(self.secrets, *call.args)
             case "verify_hmac":
                 return bool(_functions.mac(self.secrets, *call.args[:2]) == call.args[2])
+
+
+def _has_other_arguments(replayed: Requested | None, logged: Requested | None) -> bool:
+    """Whether a replay has made the same calls with other arguments. It may well make other calls,
+    because a library has cached a result in a global variable meanwhile.
+    """
+    if replayed is None or logged is None:
+        return False
+    names = [
+        [one.command if isinstance(one, CommandCall) else one.name for one in requested.calls]
+        for requested in (replayed, logged)
+    ]
+    return sorted(names[0]) == sorted(names[1]) and replayed.calls != logged.calls

@@ -3,12 +3,13 @@
 
 import { fromBytes, type Binary } from '../binary.ts';
 import { enter, type Host, type Invocation } from '../host.ts';
+import * as log from '../log.ts';
 import type { FileAction } from './file-actions.ts';
 import { complete, pending } from './promise.ts';
 import { Verbatim } from '../reply.ts';
 import { toResp } from '../resp.ts';
 import type { Decode } from './results.ts';
-import { activeTask, decodeResult, Task, type Outcome } from './task.ts';
+import { activeTask, decodeResult, needsProcedure, Task, type Outcome } from './task.ts';
 
 /** A command of this service, or of the named one. */
 export interface Addressed extends Invocation {
@@ -33,6 +34,7 @@ export type Action =
   | { name: 'open' | 'disconnected' | 'attempt' }
   | { name: 'sleep'; ms: number }
   | { name: 'part'; body: number; content_type: string }
+  | { name: 'answer'; status?: number; headers?: [string, string][] }
   | FileAction
   | { name: 'abort'; id: number };
 
@@ -68,28 +70,56 @@ export class Stalled extends Error {}
 /** How often a run looks whether another has settled a promise for it. */
 const POLL_MS = 5;
 
+/** The operations for which a run goes on after its outcome. */
+const WORK = /^(fetch|read|part|file-)/;
+
+/** A timer that a run has set. */
+export interface OwnTimer {
+  /** Whether the run goes on for it after its outcome. */
+  readonly isWork: boolean;
+  /** Moves it to the background. Returns whether anybody may depend on it. */
+  detach(isQuiet: boolean): boolean;
+}
+
+/** What the runs of one instance share. */
+export const instance = {
+  /** Runs the timers of the background that are due. */
+  beforeRound: undefined as ((host: Host) => void) | undefined,
+  /** Whether any run has lost work, and so may hold a library's lock for ever. */
+  hasCutRun: false,
+};
+
 export class ProcedureRun<T> extends Task<T> {
   /** Whether the run goes on after its outcome for as long as a call is open. */
   awaitsCalls = false;
   /** The waiting runs of this instance, with which a library may share a promise. */
   neighbours: Map<unknown, ProcedureRun<T>> | undefined;
 
+  /** Gets the outcome if the run goes on after that, because it has unfinished work. */
+  onAnswer: ((outcome: Outcome<T>) => void) | undefined;
+  hasAnswered = false;
+  timers: Set<OwnTimer> | undefined;
+
   private added: Waiting = { operations: [], calls: [] };
   /** In the host's order, in which the operations of a round precede its calls. */
   private open: Receive[] = [];
   private openCalls = 0;
+  private openWork = 0;
+  private isResponding = false;
   private isPolling = false;
   private lastId = 0;
   private wokenAt: number | undefined;
   private made: WeakMap<object, Promise<unknown>> | undefined;
 
   start(): Round<T> {
+    instance.beforeRound?.(this.host);
     this.begin();
     return this.round();
   }
 
   /** Continues with one result for each open entry, which is empty if that has not ended. */
   resume(results: Result[]): Round<T> {
+    instance.beforeRound?.(this.host);
     const { open } = this;
     this.added = { operations: [], calls: [] };
     this.open = [];
@@ -105,18 +135,46 @@ export class ProcedureRun<T> extends Task<T> {
   /** Adds an operation to the round, and returns its id. */
   operate(action: Action, data: Uint8Array, receive: Receive<Uint8Array>): number {
     this.added.operations.push({ id: ++this.lastId, action, data });
-    this.open.splice(this.open.length - this.added.calls.length, 0, receive as Receive);
+    const isWork = WORK.test(action.name);
+    this.openWork += Number(isWork);
+    this.isResponding ||= action.name === 'respond';
+    const end = (result: Uint8Array) => {
+      if (action.name === 'respond') this.isResponding = false;
+      if (isWork) this.openWork--;
+      if (isWork && fromBytes(result.subarray(0, 9)) === '-ABORTED ') this.cut();
+      receive(result);
+    };
+    this.open.splice(this.open.length - this.added.calls.length, 0, end as Receive);
     return this.lastId;
   }
 
-  /** Moves `Date.now()` to the end of a sleep, so that a loop can reach its deadline. */
+  /**
+   * Whether the run depends on work that another has lost, such as a fetch behind a promise at the
+   * top level. In a new instance, it would do that work itself.
+   */
+  get isStranded(): boolean {
+    const { hasMetCut, borrowed, lenders } = this.jobs;
+    return hasMetCut || (borrowed > 0 && !this.outcome && [...lenders!].some((one) => one.wasCut));
+  }
+
+  /** Gives up a run that is waiting. The host may go on with it in another instance. */
+  cancel(): void {
+    this.cut();
+    this.timers?.forEach((timer) => timer.detach(true));
+  }
+
+  /**
+   * Moves `Date.now()` to the end of a sleep, so that a loop can reach its deadline. The host does
+   * not do that in a call with an idempotency key.
+   */
   advanceClock(time: number): void {
-    const now = this.host.now();
+    const { host } = this;
     if (this.wokenAt === undefined) {
-      this.host = Object.create(this.host, { now: { value: () => this.wokenAt } }) as Host;
+      const now = () => Math.max(host.now(), this.wokenAt!);
+      this.host = Object.create(host, { now: { value: now } }) as Host;
       enter(this.host);
     }
-    this.wokenAt = Math.max(now, time);
+    this.wokenAt = Math.max(this.wokenAt ?? 0, time);
   }
 
   /** Adds a call to the round of the running procedure, unless that has made the `same` before. */
@@ -153,7 +211,7 @@ export class ProcedureRun<T> extends Task<T> {
 
   private static active(): ProcedureRun<unknown> {
     if (activeTask instanceof ProcedureRun) return activeTask;
-    throw new Error(
+    throw needsProcedure(
       'only a procedure or a route can await a call; a workflow uses `step.call`, ' +
         'a command `send`, and a test `run`',
     );
@@ -166,11 +224,40 @@ export class ProcedureRun<T> extends Task<T> {
   }
 
   private round(): Round<T> {
-    if (this.outcome && !(this.awaitsCalls && this.openCalls > 0)) return this.outcome;
+    const { outcome } = this;
+    if (outcome && !(this.awaitsCalls && this.openCalls > 0)) {
+      if (!this.hasWork()) return this.finish(outcome);
+      if (!this.hasAnswered) this.onAnswer!(outcome);
+      this.hasAnswered = true;
+    }
     if (this.jobs.borrowed > 0 || this.open.length === 0) this.poll();
     if (this.open.length > 0) return this.added;
     const why = "a procedure can await only the SDK's calls, and nothing will settle this promise";
-    return { thrown: new Stalled(why) };
+    return this.finish({ thrown: new Stalled(why) });
+  }
+
+  /** Only a run that has begun an operation can go on after its answer. */
+  private hasWork(): boolean {
+    if (this.lastId === 0 || this.isResponding || !this.onAnswer) return false;
+    return this.openWork + this.openCalls > 0 || [...(this.timers ?? [])].some((t) => t.isWork);
+  }
+
+  private finish(outcome: Outcome<T>): Outcome<T> {
+    this.jobs.hasFinished = true;
+    if (this.openWork + this.openCalls > 0) this.cut();
+    this.timers?.forEach((timer) => timer.detach(false) && this.cut());
+    this.reportUnhandled();
+    const [call] = this.added.calls;
+    if (call && 'value' in outcome) {
+      const name = call.tag === 'command' ? call.val.command : call.tag;
+      const why = `the call of ${name} was never made, because nothing has awaited its function`;
+      this.advance(() => log.warn(why));
+    }
+    return outcome;
+  }
+
+  private cut(): void {
+    this.jobs.wasCut = instance.hasCutRun = true;
   }
 
   /** Only the host can resume a run, so one that waits for a neighbour sleeps. */

@@ -14,6 +14,17 @@ export class Jobs {
   readonly ready: Cell[] = [];
   /** How many of the task's promises wait for one of another task. */
   borrowed = 0;
+  /** The tasks whose pending promises it has waited for. */
+  lenders: Set<Jobs> | undefined;
+  /** Whether the task has lost a fetch, a call or a timer, which others may depend on. */
+  wasCut = false;
+  /** Whether it has awaited a promise that has failed in such a task. */
+  hasMetCut = false;
+  /** Whether it has finished, so that only a task that `adoptsJobs` runs its remaining jobs. */
+  hasFinished = false;
+  adoptsJobs = false;
+  /** The promises that have failed without a handler. */
+  unhandled: Set<Progress> | undefined;
 }
 
 const NativePromise = Promise;
@@ -39,6 +50,8 @@ interface Cell {
   owner?: Cell;
   owned?: Set<Cell>;
   onAbandon?: () => void;
+  /** The task that reports it if it has failed, and still has no handler when that task ends. */
+  reportedBy?: Jobs;
 }
 
 const CELL = Symbol('cell');
@@ -129,10 +142,18 @@ function promiseOf(awaited: unknown): TaskPromise {
 
 function waitFor(cell: Cell, source: Cell): void {
   cell.source = source;
+  if (source.state === 'rejected') noteHandled(source, cell.jobs);
   if (source.state !== 'pending') return void current.ready.push(cell);
   if (source.followers) source.followers.push(cell);
   else source.followers = [cell];
-  if (source.jobs !== cell.jobs) cell.jobs.borrowed++;
+  if (source.jobs === cell.jobs) return;
+  cell.jobs.borrowed++;
+  if (cell.jobs !== TOP_LEVEL) (cell.jobs.lenders ??= new Set()).add(source.jobs);
+}
+
+function noteHandled(rejected: Cell, by: Jobs): void {
+  rejected.reportedBy?.unhandled?.delete(rejected);
+  if (rejected.jobs !== by && rejected.jobs.wasCut) by.hasMetCut = true;
 }
 
 function execute(cell: Cell, executor: (resolve: Resolve, reject: Resolve) => void): void {
@@ -176,12 +197,16 @@ function settle(cell: Cell, state: Cell['state'], value: unknown): void {
   // Otherwise a long loop would keep every value.
   cell.source = cell.followers = undefined;
   if (cell.owner?.owned!.delete(cell)) cell.owner = undefined;
+  if (state === 'rejected' && !followers && current !== TOP_LEVEL) {
+    ((cell.reportedBy = current).unhandled ??= new Set()).add(cell);
+  }
   for (let i = 0; followers && i < followers.length; i++) {
     const follower = followers[i]!;
     const { jobs } = follower;
     if (jobs !== cell.jobs) jobs.borrowed--;
+    if (state === 'rejected') noteHandled(cell, jobs);
     const runsAnywhere = jobs === TOP_LEVEL || !(follower.handlers ?? follower.body);
-    (runsAnywhere ? current : jobs).ready.push(follower);
+    (runsAnywhere || (current.adoptsJobs && jobs.hasFinished) ? current : jobs).ready.push(follower);
   }
 }
 

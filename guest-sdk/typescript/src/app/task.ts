@@ -1,8 +1,9 @@
 // Runs the async code of a procedure or a workflow until it waits only for the host.
 
 import type { Binary } from '../binary.ts';
-import { unwrapped } from '../error.ts';
+import { CommandError, unwrapped } from '../error.ts';
 import { enter, running, type Host } from '../host.ts';
+import * as log from '../log.ts';
 import { track, warnOfUnused, type UnusedCalls } from '../unused.ts';
 import { Jobs, progressOf, runToRest, type Progress } from './promise.ts';
 import { toError, type Decode } from './results.ts';
@@ -21,6 +22,11 @@ export type Deliver = (result: Binary) => void;
 
 /** The task whose code is running. */
 export let activeTask: Task<unknown> | undefined;
+
+/** A component replaces it by one that also names the place in the sources. */
+export const reporter = {
+  report: (what: string, thrown: unknown) => log.error(what, thrown),
+};
 
 /** The transaction of a task, in which everything but its surroundings is an error. */
 export function withoutRows(surroundings: Surroundings): Host {
@@ -47,6 +53,7 @@ export function withoutRows(surroundings: Surroundings): Host {
 }
 
 export abstract class Task<T> {
+  declare readonly whyNoProcedure?: string;
   protected outcome: Outcome<T> | undefined;
   private result: Progress | undefined;
   protected readonly jobs = new Jobs();
@@ -60,7 +67,21 @@ export abstract class Task<T> {
   /** Ends the task with an exception that its code has not caught. */
   fail(thrown: unknown): void {
     this.collect();
+    if (this.outcome) reporter.report('uncaught', unwrapped(thrown));
     this.outcome ??= { thrown: unwrapped(thrown) };
+  }
+
+  /** Logs the rejections that nothing has handled. An abort is no news to the task's author. */
+  protected reportUnhandled(): void {
+    const { unhandled } = this.jobs;
+    if (!unhandled) return;
+    this.jobs.unhandled = undefined;
+    unhandled.delete(this.result!);
+    for (const { value } of unhandled) {
+      const thrown = unwrapped(value);
+      if (thrown instanceof CommandError && thrown.code === 'ABORTED') continue;
+      this.advance(() => reporter.report('unhandled rejection:', thrown));
+    }
   }
 
   protected begin(): void {
@@ -94,6 +115,11 @@ export abstract class Task<T> {
     this.outcome = state === 'fulfilled' ? { value: value as T } : { thrown: unwrapped(value) };
     if (state === 'fulfilled') warnOfUnused(this.unused);
   }
+}
+
+/** The error for code that needs a procedure, and runs in none. */
+export function needsProcedure(usually: string): Error {
+  return new Error(activeTask?.whyNoProcedure ?? usually);
 }
 
 function activate(task: Task<unknown> | undefined): void {

@@ -4,17 +4,18 @@ import operations from 'vnode:host/operations@0.1.0';
 import hostUsage from 'vnode:host/usage@0.1.0';
 
 import type { Application } from '../app/application.ts';
-import { ProcedureRun, Stalled } from '../app/procedure-run.ts';
+import { instance, ProcedureRun, Stalled } from '../app/procedure-run.ts';
 import type { Begun, HostCall, Round } from '../app/procedure-run.ts';
 import type { RawRequest } from '../app/request.ts';
 import { Response } from '../app/response.ts';
+import { reporter, type Outcome } from '../app/task.ts';
 import { usage } from '../app/usage.ts';
 import { respOf } from '../app/values.ts';
 import { fromBytes, fromData, toBytes } from '../binary.ts';
 import { enter } from '../host.ts';
 import type { Reply } from '../reply.ts';
 import { toResp } from '../resp.ts';
-import { failureOf, type Failure } from './failure.ts';
+import { failureOf, logError, type Failure } from './failure.ts';
 import type { Program } from './program.ts';
 import { paramNames, taskHost, witDeclaration, witError, witInvocation } from './tasks.ts';
 import { callsText, commandHandler, errorText, responseText } from './text.ts';
@@ -27,6 +28,8 @@ type Answer = string | Response;
 
 /** Where a procedure has stopped. */
 type Step = HostCall[] | Answer | Failure;
+
+const hasOperations = 'begin' in operations;
 
 function witCall(call: HostCall) {
   if (call.tag === 'command') return { tag: call.tag, val: witInvocation(call.val) };
@@ -41,6 +44,7 @@ function begin({ id, action: { name, ...options }, data }: Begun): void {
 
 function manifestOf(app: Application, built: Program['files']) {
   hostUsage.declare();
+  if (hasOperations) operations.declare('', JSON.stringify({ advances_clock: true }));
   const routes = [...app.routes.values()];
   for (const { signature, upload } of routes) {
     if (upload) operations.declare(signature.name, JSON.stringify({ upload }));
@@ -68,10 +72,24 @@ function manifestOf(app: Application, built: Program['files']) {
 
 const asResp = (reply: Reply) => `r${toResp(reply)}`;
 
+function witReply(reply: string | Failure): Uint8Array {
+  return typeof reply === 'string' ? toBytes(respOf(reply)) : witError(reply);
+}
+
 function witStep(step: Step) {
   if (Array.isArray(step)) return { tag: 'waiting', val: step.map(witCall) };
   if (step instanceof Response) return { tag: 'responded', val: step };
-  return { tag: 'replied', val: typeof step === 'string' ? toBytes(respOf(step)) : witError(step) };
+  return { tag: 'replied', val: witReply(step) };
+}
+
+function beginAnswer(run: ProcedureRun<Answer>, answer: Answer | Failure): void {
+  const ignore = () => {};
+  if (answer instanceof Response) {
+    const { status, headers, body } = answer;
+    run.operate({ name: 'answer', status, headers }, body, ignore);
+  } else {
+    run.operate({ name: 'answer' }, witReply(answer), ignore);
+  }
 }
 
 /** Returns undefined if only the interface `app` can express the step. */
@@ -86,8 +104,8 @@ export function exportsOf(program: Program) {
   const declared = guest.app;
   if (!declared) throw new Error('the default export must be the result of `app({ ... })`');
   const waiting = new Map<bigint, ProcedureRun<Answer>>();
-  const hasOperations = 'begin' in operations;
-  let hasCancelled = false;
+  /** The answers of the runs that go on after them. */
+  const answers = new Map<bigint, Answer | Failure>();
   /** The step that the host is about to get through `app.resume`. */
   let withheld: Step | undefined;
 
@@ -95,24 +113,41 @@ export function exportsOf(program: Program) {
   usage.noteHeaders = () => hostUsage.noteHeaders();
   usage.noteClient = () => hostUsage.noteClient();
 
+  reporter.report = (kind, thrown) => void logError(kind, thrown, sources);
+
+  function answerOf(outcome: Outcome<Answer>): Answer | Failure {
+    if ('value' in outcome) return outcome.value;
+    enter(taskHost);
+    return failureOf(outcome.thrown, sources);
+  }
+
   function stepOf(id: bigint, run: ProcedureRun<Answer>, round: Round<Answer>): Step {
+    // After a trap, the host drops this instance and replays the run in another.
+    const isStuck = 'thrown' in round && round.thrown instanceof Stalled;
+    if (instance.hasCutRun && (isStuck || run.isStranded)) {
+      throw new Error('this request awaits a promise of another, which has lost its fetch or timer');
+    }
     if ('calls' in round) {
       waiting.set(id, run);
       round.operations.forEach(begin);
       return round.calls;
     }
     waiting.delete(id);
-    if ('value' in round) return round.value;
-    // A cancelled run may hold a library's lock or cached promise for ever. After a trap, the host
-    // drops this instance and replays the run in another.
-    if (hasCancelled && round.thrown instanceof Stalled) throw round.thrown;
-    enter(taskHost);
-    return failureOf(round.thrown, sources);
+    if (!run.hasAnswered) return answerOf(round);
+    const answer = answers.get(id)!;
+    answers.delete(id);
+    return answer;
   }
 
   function start(id: bigint, body: () => Answer | PromiseLike<Answer>): Step {
     const run = new ProcedureRun(taskHost, body);
-    if (hasOperations) run.neighbours = waiting;
+    if (hasOperations) {
+      run.neighbours = waiting;
+      run.onAnswer = (outcome) => {
+        answers.set(id, answerOf(outcome));
+        beginAnswer(run, answers.get(id)!);
+      };
+    }
     return stepOf(id, run, run.start());
   }
 
@@ -145,8 +180,9 @@ export function exportsOf(program: Program) {
     },
 
     cancel(id: bigint) {
-      hasCancelled = true;
+      waiting.get(id)?.cancel();
       waiting.delete(id);
+      answers.delete(id);
     },
   };
 

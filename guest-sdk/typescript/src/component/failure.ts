@@ -29,10 +29,15 @@ export function failureOf(thrown: unknown, sources: SourceLines): Failure {
   if (thrown instanceof CommandError) {
     return { code: thrown.code, message: oneLine(thrown.message) };
   }
+  return { code: 'ERR', message: logError('uncaught', thrown, sources) };
+}
+
+/** Logs an exception with its stack. Returns its text with only the innermost place. */
+export function logError(kind: string, thrown: unknown, sources: SourceLines): string {
   const what = oneLine(String(thrown));
   const stack = thrown instanceof Error ? places(thrown.stack ?? '', sources) : [];
-  running.transaction.log('error', [`uncaught ${what}`, ...stack].join(' at '));
-  return { code: 'ERR', message: stack.length > 0 ? `${what} at ${stack[0]}` : what };
+  running.transaction.log('error', [`${kind} ${what}`, ...stack].join(' at '));
+  return stack.length > 0 ? `${what} at ${stack[0]}` : what;
 }
 
 /** The bindings return the payload of a thrown error as the error of a `result`. */

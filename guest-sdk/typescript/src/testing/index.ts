@@ -225,8 +225,8 @@ export class TestNode extends CommandNode {
       return this.now;
     };
     const operations = new Operations(this.outside, service.files, client);
-    const { now, surroundings } = this;
-    const scope = { ...surroundings, now: () => now, user: () => sender.user, carryOut, replay };
+    const now = () => this.now;
+    const scope = { ...this.surroundings, now, user: () => sender.user, carryOut, replay };
     const [reads, seed] = [new Reads(service), `${this.procedures++}`];
     return runProcedure(body, { ...scope, reads, operations, waitUntil, seed });
   }

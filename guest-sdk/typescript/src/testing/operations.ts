@@ -111,6 +111,8 @@ export class Operations {
       case 'respond':
         yield* this.respond(action);
         break;
+      case 'answer':
+        break;
       case 'disconnected':
         while (!this.isClientGone) yield Infinity;
         break;

@@ -5,7 +5,7 @@ import { isDeepStrictEqual } from 'node:util';
 
 import { ProcedureRun, type HostCall, type Round, type Waiting } from '../app/procedure-run.ts';
 import { fromError } from '../app/results.ts';
-import { withoutRows, type Surroundings } from '../app/task.ts';
+import { withoutRows, type Outcome, type Surroundings } from '../app/task.ts';
 import { fromText, type Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import type { Reply } from '../reply.ts';
@@ -21,6 +21,7 @@ const ROUNDS_MAX = 256;
 const CALLS_MAX = 4096;
 const BYTES_MAX = 16 << 20;
 const DURATION_MS_MAX = 3_600_000;
+const AFTER_ANSWER_MS_MAX = 30_000;
 
 /** Stops a test whose procedure streams without end. */
 const CONCURRENT_ROUNDS_MAX = 200_000;
@@ -55,12 +56,14 @@ export interface ProcedureScope extends Omit<Surroundings, 'random'> {
 /** What a procedure has open, within the limits of a host. */
 class OpenEntries {
   private open: Work[] = [];
-  private isConcurrent = false;
+  isConcurrent = false;
+  /** When the procedure has answered, if it goes on after that. */
+  answeredAt = Infinity;
   private readonly used = { rounds: 0, calls: 0, bytes: 0 };
 
   constructor(private readonly scope: ProcedureScope) {}
 
-  /** Adds a round, and waits until some entry has a result. */
+  /** Adds a round, and waits until some entry has a result. There is none if time is up. */
   results({ operations, calls }: Waiting): Binary[] {
     const { scope, used } = this;
     this.isConcurrent ||= operations.length > 0;
@@ -93,8 +96,8 @@ class OpenEntries {
 
   private wait(): Binary[] {
     const { operations, now, waitUntil } = this.scope;
-    const deadline = now() + DURATION_MS_MAX;
-    for (;;) {
+    const [deadline, end] = [now() + DURATION_MS_MAX, this.answeredAt + AFTER_ANSWER_MS_MAX];
+    while (now() < end) {
       const { moves } = operations;
       const states = this.open.map(poll);
       const times = states.filter((state) => typeof state === 'number');
@@ -102,10 +105,11 @@ class OpenEntries {
         this.open = this.open.filter((_, i) => typeof states[i] === 'number');
         return states.map((state) => (typeof state === 'number' ? '' : state));
       }
-      if (operations.moves === moves && waitUntil(Math.min(deadline, ...times)) >= deadline) {
+      if (operations.moves === moves && waitUntil(Math.min(deadline, end, ...times)) >= deadline) {
         throw new Error('the procedure is still waiting after an hour, when a host would end it');
       }
     }
+    return [];
   }
 }
 
@@ -120,32 +124,69 @@ function poll(work: Work): Binary | number {
   return due ?? result;
 }
 
+/**
+ * Whether a replay has made the same calls with other arguments. It may well make other calls,
+ * because a library has cached a result at the top level meanwhile.
+ */
+function hasOtherArguments(replayed: Round<unknown>, logged: Waiting): boolean {
+  const names = ({ calls }: Waiting) =>
+    calls.map((call) => (call.tag === 'command' ? call.val.command : call.tag)).join();
+  if (!('calls' in replayed) || names(replayed) !== names(logged)) return false;
+  return !isDeepStrictEqual(replayed.calls, logged.calls);
+}
+
+/** What a round is resumed with, and the time then. */
+interface Results {
+  results: Binary[];
+  time: number;
+}
+
 export function runProcedure<T>(body: () => T | PromiseLike<T>, scope: ProcedureScope): T {
-  /** Returns a function that runs the next round, which is the first if it gets no results. */
-  const stepper = (log: Surroundings['log']) => {
-    const host = withoutRows({ ...scope, log, random: randomNumbers(scope.seed) });
-    const run = new ProcedureRun(host, body);
+  const begun = scope.now();
+  /** `step` runs the next round, which is the first if it gets no results. */
+  const stepper = (log: Surroundings['log'], onAnswer: (outcome: Outcome<T>) => void) => {
+    let now = begun;
+    const host = withoutRows({ ...scope, log, now: () => now, random: randomNumbers(scope.seed) });
+    const run = Object.assign(new ProcedureRun(host, body), { onAnswer });
     const bytesOf = (result: Binary) => new Uint8Array(Buffer.from(result, 'latin1'));
-    return (results?: Binary[]): Round<T> =>
-      asGuest(() => (results ? run.resume(results.map(bytesOf)) : run.start()));
+    const step = (last?: Results): Round<T> => {
+      now = last?.time ?? now;
+      return asGuest(() => (last ? run.resume(last.results.map(bytesOf)) : run.start()));
+    };
+    return { run, step };
   };
-  const rounds: { round: Waiting; results: Binary[] }[] = [];
+  const rounds: (Results & { round: Waiting })[] = [];
   const entries = new OpenEntries(scope);
 
-  const step = stepper(scope.log);
-  let round = step();
+  let answer: Outcome<T> | undefined;
+  const first = stepper(scope.log, (outcome) => {
+    answer = outcome;
+    entries.answeredAt = scope.now();
+  });
+  let round = first.step();
   while ('calls' in round) {
     const results = entries.results(round);
+    if (answer && results.length === 0) {
+      scope.log('warn', 'the procedure had answered, and its remaining work was stopped after 30 s');
+      first.run.cancel();
+      round = answer;
+      break;
+    }
     scope.operations.checkStep();
-    rounds.push({ round, results });
-    round = step(results);
+    rounds.push({ round, results, time: entries.isConcurrent ? scope.now() : begun });
+    round = first.step(rounds.at(-1));
   }
 
-  const replay = stepper(() => {});
-  const differs = (logged: { round: Waiting }, i: number) =>
-    !isDeepStrictEqual(replay(rounds[i - 1]?.results), logged.round);
-  if (scope.replay && rounds.some(differs)) {
-    throw new Error('a replay made other calls; a procedure must not depend on global variables');
+  if (scope.replay && rounds.length > 0) {
+    const replay = stepper(() => {}, () => {});
+    for (const [i, logged] of rounds.entries()) {
+      const replayed = replay.step(rounds[i - 1]);
+      if (hasOtherArguments(replayed, logged.round)) {
+        throw new Error('a replay made other calls; a call must not depend on global variables');
+      }
+      if (!isDeepStrictEqual(replayed, logged.round)) break;
+    }
+    replay.run.cancel();
   }
   if ('thrown' in round) throw round.thrown;
   return round.value;

@@ -1,7 +1,7 @@
 // The standard `AbortController` and `AbortSignal`.
 
 import { Event, EventTarget, type Handler } from './events.ts';
-import { setTimeout } from './timers.ts';
+import { Timeout } from './timers.ts';
 
 const ABORT = Symbol('abort');
 
@@ -19,7 +19,8 @@ export class AbortSignal extends EventTarget {
   static timeout(ms: number): AbortSignal {
     const signal = new AbortSignal();
     const why = 'The operation was aborted due to timeout';
-    setTimeout(() => signal[ABORT](new DOMException(why, 'TimeoutError')), ms);
+    const expire = () => signal[ABORT](new DOMException(why, 'TimeoutError'));
+    new Timeout(expire, ms, { isLocal: true }).unref();
     return signal;
   }
 

@@ -2,7 +2,7 @@
 
 import { ProcedureRun, type Action } from '../app/procedure-run.ts';
 import { toError } from '../app/results.ts';
-import { activeTask } from '../app/task.ts';
+import { activeTask, needsProcedure } from '../app/task.ts';
 import { fromBytes } from '../binary.ts';
 import { OperationError } from '../error.ts';
 
@@ -21,7 +21,7 @@ export interface Operation extends Handle {
 
 export function activeRun(): ProcedureRun<unknown> {
   if (activeTask instanceof ProcedureRun) return activeTask;
-  throw new Error(
+  throw needsProcedure(
     'only a procedure or a route can fetch, stream or set a timeout; a workflow uses `step`, ' +
       'and a command `effects`',
   );

@@ -1,65 +1,134 @@
-// Timers, which end with their procedure.
+// Timers. One that outlives its procedure moves to the background; see `app/background.ts`.
 
+import { isInBackground, setAlarm, setInitialAlarm, type Alarm } from '../app/background.ts';
+import type { OwnTimer } from '../app/procedure-run.ts';
 import { activeTask } from '../app/task.ts';
 import { fromBytes } from '../binary.ts';
+import { NO_TRANSACTION, running } from '../host.ts';
 import { abort, activeRun, begin, type Operation } from './operation.ts';
 
 type Callback = (...args: unknown[]) => void;
 
-/** The timers of each procedure that were converted to a number, which is their index plus 1. */
-const numbered = new WeakMap<object, Timeout[]>();
+/** How long the host lets a procedure go on after its answer. */
+const AFTER_ANSWER_MS = 30_000;
+
+/** The pending timers that were converted to a number. */
+const numbered = new Map<number, Timeout>();
+let lastNumber = 0;
+
+interface Options {
+  repeats?: boolean;
+  /** Whether it concerns only its own procedure, and so ends with that. */
+  isLocal?: boolean;
+  onError?: (error: unknown) => void;
+}
 
 /** It has the methods of Node's, because guests are checked against Node's types. */
-class Timeout {
+export class Timeout implements OwnTimer {
   private sleeping: Operation | undefined;
+  private alarm: Alarm | undefined;
   private readonly ms: number;
   private id: number | undefined;
+  private isReferenced = true;
+  private isAfterAnswer = false;
 
   constructor(
     private readonly action: () => void,
     ms: number,
-    private readonly repeats = false,
-    private readonly onError = (error: unknown) => activeRun().fail(error),
+    private readonly options: Options = {},
   ) {
     this.ms = ms > 0 ? Math.min(Math.ceil(ms), 2 ** 31 - 1) : 0;
     this.refresh();
   }
 
+  /** Unfinished work may pause, for example between two attempts of a fetch. */
+  get isWork(): boolean {
+    const isBrief = !this.options.repeats && this.ms < AFTER_ANSWER_MS;
+    return this.isAfterAnswer && this.isReferenced && isBrief;
+  }
+
   refresh(): this {
     this.close();
-    const sleeping = (this.sleeping = begin({ name: 'sleep', ms: this.ms }));
-    const wake = (time: Uint8Array) => {
-      if (this.sleeping !== sleeping) return;
-      this.sleeping = undefined;
-      sleeping.run.advanceClock(Number(fromBytes(time)));
-      if (this.repeats) this.refresh();
-      this.action();
-    };
-    const interrupt = (error: unknown) => {
-      if (this.sleeping === sleeping) throw error;
-    };
-    sleeping.result.then(wake, interrupt).catch(this.onError);
+    if (this.id) numbered.set(this.id, this);
+    const isTopLevel = running.transaction === NO_TRANSACTION;
+    const due = this.ms + (isTopLevel ? 0 : running.transaction.now());
+    this.alarm = { due, ring: () => this.ring() };
+    if (isTopLevel) setInitialAlarm(this.alarm);
+    else if (isInBackground(activeTask)) setAlarm(this.alarm);
+    else this.sleep();
     return this;
   }
 
   close(): this {
     if (this.sleeping) abort(this.sleeping);
-    this.sleeping = undefined;
+    this.leaveRun();
+    if (this.alarm) this.alarm.ring = undefined;
+    if (this.id) numbered.delete(this.id);
     return this;
   }
 
+  detach(isQuiet: boolean): boolean {
+    this.leaveRun();
+    if (this.options.isLocal) return false;
+    setAlarm(Object.assign(this.alarm!, { isQuiet }));
+    return this.isReferenced;
+  }
+
   [Symbol.toPrimitive](): number {
-    const timers = numbered.get(activeRun()) ?? [];
-    numbered.set(activeRun(), timers);
-    return (this.id ??= timers.push(this));
+    this.id ??= ++lastNumber;
+    if (this.alarm?.ring) numbered.set(this.id, this);
+    return this.id;
   }
 
   ref(): this {
+    this.isReferenced = true;
     return this;
   }
 
   unref(): this {
+    this.isReferenced = false;
     return this;
+  }
+
+  hasRef(): boolean {
+    return this.isReferenced;
+  }
+
+  private sleep(): void {
+    const sleeping = (this.sleeping = begin({ name: 'sleep', ms: this.ms }));
+    const { run } = sleeping;
+    (run.timers ??= new Set()).add(this);
+    this.isAfterAnswer = run.hasAnswered;
+    const wake = (time: Uint8Array) => {
+      if (this.sleeping !== sleeping) return;
+      this.leaveRun();
+      run.advanceClock(Number(fromBytes(time)));
+      this.ring();
+    };
+    const interrupt = (error: unknown) => {
+      if (this.sleeping !== sleeping) return;
+      this.detach(true);
+      throw error;
+    };
+    const { onError = (error: unknown) => run.fail(error) } = this.options;
+    sleeping.result.then(wake, interrupt).catch(onError);
+  }
+
+  private leaveRun(): void {
+    this.sleeping?.run.timers?.delete(this);
+    this.sleeping = undefined;
+  }
+
+  /** An interval stops once it throws, so that a forgotten one does not flood the log. */
+  private ring(): void {
+    if (this.options.repeats) this.refresh();
+    else this.close();
+    try {
+      this.action();
+    } catch (thrown) {
+      if (this.options.repeats) this.close();
+      throw thrown;
+    }
   }
 }
 
@@ -68,18 +137,17 @@ export function setTimeout(callback: Callback, ms = 0, ...args: unknown[]): Time
 }
 
 export function setInterval(callback: Callback, ms = 0, ...args: unknown[]): Timeout {
-  return new Timeout(() => callback(...args), ms, true);
+  return new Timeout(() => callback(...args), ms, { repeats: true });
 }
 
 export function clearTimeout(timeout: unknown): void {
-  if (timeout instanceof Timeout) timeout.close();
-  else if (activeTask) numbered.get(activeTask)?.[Number(timeout) - 1]?.close();
+  (timeout instanceof Timeout ? timeout : numbered.get(Number(timeout)))?.close();
 }
 
 /** Waits in a procedure or a route. Afterwards, `Date.now()` is the time at which it has woken. */
 export function sleep(ms: number): Promise<void> {
   activeRun();
-  return new Promise((resolve, reject) => new Timeout(resolve, ms, false, reject));
+  return new Promise((resolve, reject) => new Timeout(resolve, ms, { onError: reject }));
 }
 
 /** Resolves when the HTTP client has left. The procedure then has 30 seconds to finish. */

@@ -8,6 +8,7 @@
 //! - `calls` sends its commands and transactions, and `pending` holds what it waits for at once.
 //! - `reuse` answers from the cache of results instead, and fills that.
 //! - `timed` rings the engine's alarm.
+//! - `lingering` lets a procedure go on after its answer.
 //! - `ending` records how the procedure has ended, also if its caller has dropped it.
 //!
 //! `idempotency`, `query` and `step` have what differs for a client's retry, a live query and a
@@ -19,6 +20,7 @@ mod ending;
 mod guarded;
 mod idempotency;
 pub(crate) mod keys;
+mod lingering;
 mod pending;
 mod query;
 mod reuse;
@@ -47,6 +49,7 @@ use vnode_wasm::usage::Usage;
 
 use self::calls::Calls;
 use self::driver::Procedure;
+use self::lingering::EarlyAnswer;
 pub use self::query::QueryRun;
 use self::reuse::{Found, Reusable};
 pub use self::step::StepRun;
@@ -188,22 +191,25 @@ fn run_noting_writes<'a>(
             return Err(Failure::Draining);
         }
         route::check_membership(runtime)?;
-        let (engine, begun) = (Engine::new(invoke.liveness.kind()), Instant::now());
-        let alarm = pin!(sleep_until(begun + engine.alarm()));
-        let timed = Timed::new(engine, (runtime, invoke.target.service), (begun, alarm));
         let unobserved = AtomicBool::new(false);
         let has_written = has_written.unwrap_or(&unobserved);
-        begin(runtime, invoke, options, (timed, has_written)).await
+        match lingering::is_possible(runtime, &invoke) {
+            true => lingering::run(runtime, invoke, options, has_written).await,
+            false => run_timed(runtime, invoke, options, (has_written, None)).await,
+        }
     })
 }
 
-/// Admits a call, and runs it.
-async fn begin(
+/// Admits a call, and runs it within its time limits.
+async fn run_timed(
     runtime: &Arc<Runtime>,
     invoke: Invoke,
     options: RequestOptions,
-    (mut timed, has_written): (Timed<'_>, &AtomicBool),
+    (has_written, early): (&AtomicBool, Option<&EarlyAnswer>),
 ) -> Result<Outcome, Failure> {
+    let (engine, begun) = (Engine::new(invoke.liveness.kind()), Instant::now());
+    let alarm = pin!(sleep_until(begun + engine.alarm()));
+    let mut timed = Timed::new(engine, (runtime, invoke.target.service), (begun, alarm));
     let (table, target) = (runtime.registry.command_table(), invoke.target);
     let found = runtime.service_at(target.service).zip(table.spec(target));
     let (service, spec) = found.ok_or_else(route::no_such_command)?;
@@ -316,6 +322,7 @@ async fn begin(
         }),
         candidate: candidate.map(|candidate| (stepper(candidate.execution()), candidate)),
         diverged: None,
+        early,
         has_ended: false,
     };
     let ending = procedure.drive(&mut timed, invoke.exchange).await;

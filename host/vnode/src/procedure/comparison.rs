@@ -12,8 +12,9 @@ use vnode_ring::rollout::guard::{Cause, Distance, Probe, diagnose};
 use vnode_ring::rollout::shadow::{Difference, Side};
 use vnode_ring::service::Guarding;
 use vnode_wasm::GuestError;
-use vnode_wasm::app::{Call, Cursor, Input, Operation, ProcedureInstance, Progress, Step};
+use vnode_wasm::app::{Call, Input, Operation, ProcedureInstance, Progress, Step};
 
+use super::course::Course;
 use super::{example, pruning};
 use crate::guard::{Guard, Role};
 use crate::guest_version::GuestVersion;
@@ -162,11 +163,13 @@ impl Candidate {
         let budget = guest.limits().command_budget;
         let mut instance = ProcedureInstance::new(guest, probe.hash_seed, budget).ok()?;
         let mut once = || {
-            let (mut cursor, mut progress) = (Cursor::default(), None);
-            while progress.is_none() {
-                progress = log.run(&mut instance, &mut cursor, budget, true).ok()?;
+            let (mut course, mut progress) = (Course::default(), None);
+            while progress.is_none() && !course.has_left_log() {
+                progress = course.run(log, (guest, &mut instance), budget, true).ok()?;
             }
-            instance.cancel(log.id).ok().and(progress)
+            instance.cancel(log.id).ok()?;
+            let progress = progress.filter(|_| !course.has_left_log())?;
+            Some(progress.as_finished().unwrap_or(progress))
         };
         if probe.warm {
             once()?;

@@ -33,6 +33,8 @@ pub(super) struct Procedures {
     /// The procedure that is running or ran last.
     pub(super) context: Option<Arc<Context>>,
     round: u64,
+    /// The time of this round, if that has advanced since the procedure began.
+    pub(super) now_ms: Option<u64>,
     /// The position in the random stream of `round`.
     pub(super) drawn: u64,
     is_quiet: bool,
@@ -50,15 +52,16 @@ impl Procedures {
             hash_seed,
             context: None,
             round: 0,
+            now_ms: None,
             drawn: 0,
             is_quiet: false,
             generator: None,
         }
     }
 
-    pub(super) fn begin_round(&mut self, round: u64, is_quiet: bool) {
+    pub(super) fn begin_round(&mut self, round: u64, now_ms: Option<u64>, is_quiet: bool) {
         (self.round, self.is_quiet, self.generator) = (round, is_quiet, None);
-        self.drawn = 0;
+        (self.drawn, self.now_ms) = (0, now_ms);
     }
 
     /// The next random number; `None` while the instance starts.

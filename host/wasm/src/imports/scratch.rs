@@ -83,9 +83,9 @@ impl Scratch {
         }
     }
 
-    pub(crate) fn begin_round(&mut self, round: u64, is_quiet: bool) {
+    pub(crate) fn begin_round(&mut self, round: u64, now_ms: Option<u64>, is_quiet: bool) {
         if let Some(procedures) = &mut self.procedures {
-            procedures.begin_round(round, is_quiet);
+            procedures.begin_round(round, now_ms, is_quiet);
         }
     }
 
@@ -152,7 +152,8 @@ impl WasiState for Scratch {
 
     fn now_ms(&self) -> u64 {
         usage::note(Usage::VOLATILE);
-        self.context().map_or(0, |context| context.now_ms)
+        let advanced = self.procedures.as_ref().and_then(|one| one.now_ms);
+        (self.context().map(|context| context.now_ms).max(advanced)).unwrap_or(0)
     }
 
     fn config(&self) -> Option<&BTreeMap<String, String>> {

@@ -141,7 +141,7 @@ impl<'a> Run<'a> {
                 self.context.now_ms = moment.now_ms;
                 let state = store.data_mut();
                 state.enter(&Arc::new(self.context.clone()), allowance);
-                state.begin_round(moment.stream, self.is_quiet || moment.is_replay);
+                state.begin_round(moment.stream, None, self.is_quiet || moment.is_replay);
             }
             let progress = call(instance.exports.vnode_host_workflows(), store);
             let progress = progress.map_err(|error| failure(store, &error))?;

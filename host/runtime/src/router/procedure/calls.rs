@@ -139,6 +139,11 @@ impl<'a> Calls<'a> {
         self.has_written.load(Relaxed)
     }
 
+    /// Notes that the procedure goes on after its answer, and so may still write.
+    pub(super) fn note_unfinished(&self) {
+        self.has_written.store(true, Relaxed);
+    }
+
     /// The approximate memory that the counts of writes occupy.
     pub(super) fn bytes(&self) -> usize {
         self.tokens.lock().bytes()

@@ -15,11 +15,12 @@ use vnode_operations::{Exchange, Operations};
 use vnode_procedure::{
     Action, Begin, CALLS_AT_ONCE, Concurrent, Engine, Event, Instance, Limit, ROUNDS_MAX, Size,
 };
-use vnode_wasm::app::{Call, Input, Operation, Step};
+use vnode_wasm::app::{Call, Input, Operation, Progress, Step};
 
 use super::Outcome;
 use super::calls::{Calls, Sequel};
 use super::ending::{Client, Ending, Stop};
+use super::lingering::EarlyAnswer;
 use super::pending::Pending;
 use super::query::check_operation;
 use super::stepper::Stepper;
@@ -39,6 +40,9 @@ pub(super) struct Procedure<'a> {
     pub(super) candidate: Option<(Stepper<'a>, Candidate)>,
     /// Set once the new version of a settled rollout goes on alone, because its steps differ.
     pub(super) diverged: Option<Candidate>,
+    /// Takes its answer if it goes on after that. Without this, an answer ends the procedure.
+    pub(super) early: Option<&'a EarlyAnswer>,
+    /// Whether its result has been recorded.
     pub(super) has_ended: bool,
 }
 
@@ -51,6 +55,13 @@ struct Concurrency<'a> {
 }
 
 impl Concurrency<'_> {
+    fn client(&self) -> Option<Client> {
+        self.pending.as_ref().map(|pending| Client {
+            has_response: pending.operations.has_responded(),
+            is_gone: pending.operations.is_client_gone(),
+        })
+    }
+
     fn ring(&mut self, timed: &mut Timed<'_>) -> Result<(), Limit> {
         match &mut self.pending {
             Some(pending) => pending.ring(timed),
@@ -74,10 +85,7 @@ impl Procedure<'_> {
             slots: &slots,
         };
         let result = self.perform_all(timed, &mut concurrency).await;
-        let client = concurrency.pending.map(|pending| Client {
-            has_response: pending.operations.has_responded(),
-            is_gone: pending.operations.is_client_gone(),
-        });
+        let client = concurrency.client();
         Ending { result, client }
     }
 
@@ -126,14 +134,20 @@ impl Procedure<'_> {
                 let stepping = pin!(self.step(must_move));
                 timed.watch(stepping, |at| concurrency.ring(at)).await??
             };
-            round = match stepped {
-                (Step::Replied(reply), _) => return Ok(Outcome::Reply(reply)),
-                (Step::Responded(response), _) => return Ok(Outcome::Response(response)),
-                (Step::Waiting(calls), operations) => Round {
-                    operations,
-                    calls,
-                    results: Vec::new(),
-                },
+            if let Some(Err(answer)) = stepped.as_finished().map(next_round)
+                && !self.has_ended
+            {
+                let Some(early) = self.early else {
+                    return Ok(answer);
+                };
+                self.calls.note_unfinished();
+                let (result, client) = (Ok(answer), concurrency.client());
+                early.set(self.end(Ending { result, client }));
+                timed.engine.note_answered(timed.elapsed());
+            }
+            round = match next_round(stepped) {
+                Ok(round) => round,
+                Err(outcome) => return Ok(outcome),
             };
             event = self.asked(&round, timed)?;
         }
@@ -149,7 +163,7 @@ impl Procedure<'_> {
 
     /// Lets the guest take a step. If its log is about to be dropped, it `must_move` first, into an
     /// instance in which no other procedure can make it fail.
-    async fn step(&mut self, must_move: bool) -> Result<(Step, Vec<Operation>), Stop> {
+    async fn step(&mut self, must_move: bool) -> Result<Progress, Stop> {
         if must_move {
             self.promote_candidate();
             Box::pin(self.serving.leave_shared_instance(&self.log)).await;
@@ -170,7 +184,7 @@ impl Procedure<'_> {
         if self.candidate.is_some() {
             Box::pin(self.compare(&mut progress)).await;
         }
-        Ok((progress.step, progress.operations))
+        Ok(progress)
     }
 
     /// Describes what the guest waits for.
@@ -241,7 +255,10 @@ impl Procedure<'_> {
                 self.serving.rewind();
                 self.candidate.iter_mut().for_each(|(one, _)| one.rewind());
                 let rounds = &mut Arc::make_mut(&mut self.log).rounds;
-                rounds.truncate(covers_from + first);
+                let first_read = rounds
+                    .drain((covers_from + first).min(rounds.len())..)
+                    .next();
+                rounds.extend(first_read.and_then(only_operations));
                 Event::Conflicted(Size {
                     rounds: rounds.len(),
                     calls: rounds.iter().map(|one| one.calls.len()).sum(),
@@ -283,16 +300,24 @@ impl Procedure<'_> {
             (*round, self.candidate) = (Round::default(), None);
         }
         self.reserve_memory(&timed.engine)?;
-        loop {
+        let responses = pending.operations.responses_received();
+        let ended = loop {
             let ended = poll_fn(|context| pending.poll_ended(context, !begin.has_results));
             // The alarm comes first, because there may always be something that has ended.
             tokio::select! {
                 biased;
                 () = timed.due() => {}
-                ended = self.wait_for(ended) => return Ok(Event::Ended(ended)),
+                ended = self.wait_for(ended) => break ended,
             }
             pending.ring(timed)?;
+        };
+        let candidate = self.candidate.iter().map(|(stepper, _)| stepper);
+        if (candidate.chain([&self.serving])).any(|one| one.version().guest.advances_clock()) {
+            let has_fetched = pending.operations.responses_received() > responses;
+            let time = pin!(self.calls.time_of_results(has_fetched));
+            round.now_ms = timed.watch(time, |at| pending.ring(at)).await?;
         }
+        Ok(Event::Ended(ended))
     }
 
     fn is_log_full(&self, engine: &Engine, pending: &Pending<'_>) -> bool {
@@ -319,6 +344,30 @@ impl Procedure<'_> {
         }
         calls.await
     }
+}
+
+/// The round that the guest has asked for, or else its result.
+fn next_round(Progress { operations, step }: Progress) -> Result<Round, Outcome> {
+    match step {
+        Step::Replied(reply) => Err(Outcome::Reply(reply)),
+        Step::Responded(response) => Err(Outcome::Response(response)),
+        Step::Waiting(calls) => Ok(Round {
+            operations,
+            calls,
+            ..Round::default()
+        }),
+    }
+}
+
+/// What a conflict leaves of the round with a transaction's first read. Its operations cannot
+/// begin again, so they stay in the log as open, where the replay finds them.
+fn only_operations(round: Round) -> Option<Round> {
+    let open = round.results.len().saturating_sub(round.calls.len());
+    (!round.operations.is_empty()).then(|| Round {
+        operations: round.operations,
+        results: vec![Vec::new(); open],
+        ..Round::default()
+    })
 }
 
 fn size_of_input(input: &Input) -> usize {

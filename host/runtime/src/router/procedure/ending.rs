@@ -1,5 +1,6 @@
 //! Records how a procedure has ended: for the log, the status, the breaker and a rollout's gate.
-//! Every procedure that has begun passes through [`Procedure::end`] once, also if it is dropped.
+//! Every procedure that has begun passes through [`Procedure::end`], also if it is dropped. One that
+//! goes on after its answer does so twice.
 
 use std::time::Duration;
 
@@ -62,14 +63,19 @@ impl Drop for Procedure<'_> {
 impl Procedure<'_> {
     /// Records the end, and returns what the caller gets.
     pub(super) fn end(&mut self, Ending { result, client }: Ending) -> Result<Outcome, Failure> {
-        self.has_ended = true;
+        let has_answered = std::mem::replace(&mut self.has_ended, true);
         let outcome = match result {
+            Ok(outcome) if has_answered => Ok(outcome),
+            Err(Stop::Limit(limit)) if has_answered => Err(self.cut_off(limit)),
             Ok(outcome) => Ok(self.returned(outcome, client)),
             Err(Stop::Guest(error)) => Err(self.failed(error)),
             Err(Stop::Limit(limit)) => Err(self.exceeded(limit, client)),
             Err(Stop::Refused(failure)) => Err(failure),
             Err(Stop::Abandoned) => Err(self.abandoned()),
         };
+        if has_answered {
+            return outcome;
+        }
         if let Some(query) = self.calls.query() {
             query.note_personal(self.serving.used().is_personal);
         }
@@ -171,7 +177,11 @@ impl Procedure<'_> {
                 let why = format!("too many procedures of {service} are running on this node");
                 Failure::refused(code, why)
             }
-            Limit::Time(_) | Limit::Conflicts(_) | Limit::ClientGone(_) | Limit::Stopping(_) => {
+            Limit::Time(_)
+            | Limit::Conflicts(_)
+            | Limit::ClientGone(_)
+            | Limit::Answered(_)
+            | Limit::Stopping(_) => {
                 let failure = timeout(limit);
                 self.warn(&format!("failed: {failure}"));
                 // A stream may be endless by design, so only the log reports its end.
@@ -181,6 +191,15 @@ impl Procedure<'_> {
                 failure
             }
         }
+    }
+
+    /// Reports work that went on after the answer, and that no caller will miss.
+    fn cut_off(&self, limit: Limit) -> Failure {
+        self.warn(&format!(
+            "had answered, and its remaining work was stopped at {limit}; await that work, or make \
+             it an effect or a workflow"
+        ));
+        Failure::refused(Code::Cancelled, limit.to_string())
     }
 
     /// Any client can leave, so that is no failure for the status. A workflow reports its own

@@ -21,12 +21,25 @@ impl Procedure<'_> {
                 return candidate.failed(&error);
             }
         };
+        if self.serving.has_left_log() || stepper.has_left_log() {
+            // The instances differ in their top-level state, which says nothing about the versions.
+            self.calls.forbid_reuse();
+            if candidate.is_preferred() {
+                (*step, self.serving) = (whole, stepper);
+                self.diverged = candidate.is_settled().then_some(candidate);
+            }
+            return;
+        }
         let preferred = candidate.is_preferred().then(|| whole.clone());
-        let new = candidate.comparable(whole, step);
-        if new != *step {
-            if !candidate.record_known(&self.log, step, &new) {
+        // Only the answers are compared, and not the work that goes on after them.
+        let (old_answer, new_answer) = (step.as_finished(), whole.as_finished());
+        let goes_on_after_answer = old_answer.is_some() || new_answer.is_some();
+        let old = old_answer.as_ref().unwrap_or(step);
+        let new = candidate.comparable(new_answer.unwrap_or(whole), old);
+        if new != *old {
+            if !candidate.record_known(&self.log, old, &new) {
                 let (log, judge) = (Arc::clone(&self.log), candidate.clone());
-                let (old, new) = (step.clone(), new.clone());
+                let (old, new) = (old.clone(), new.clone());
                 drop(
                     stepper
                         .on_own_thread(move || judge.diagnose(&log, &old, &new))
@@ -34,7 +47,7 @@ impl Procedure<'_> {
                 );
             }
             // Nondeterminism ends the comparison, but must not drop the additions.
-            let goes_on = candidate.is_settled() || candidate.is_noise(step, &new);
+            let goes_on = candidate.is_settled() || candidate.is_noise(old, &new);
             if let Some(whole) = preferred.filter(|_| goes_on) {
                 (*step, self.serving) = (whole, stepper);
                 self.diverged = candidate.is_settled().then_some(candidate);
@@ -43,10 +56,15 @@ impl Procedure<'_> {
         }
         if let Some(whole) = preferred {
             *step = whole;
+            if goes_on_after_answer {
+                stepper.share_usage(&self.serving);
+                self.serving = stepper;
+                return candidate.agreed();
+            }
             // An added field may be all that depends on the user (invariant 37).
             self.serving.share_usage(&stepper);
         }
-        match step.is_waiting() {
+        match new.is_waiting() {
             true => self.candidate = Some((stepper, candidate)),
             false => candidate.agreed(),
         }

@@ -37,9 +37,7 @@ impl<'a> Pending<'a> {
     }
 
     pub(super) fn begin(&mut self, round: &Round, begin: Begin) {
-        if begin.has_new_operations {
-            (round.operations.iter()).for_each(|one| self.operations.begin(one));
-        }
+        (round.operations.iter()).for_each(|one| self.operations.begin(one));
         if begin.releases {
             self.calls.release_entities();
         }

@@ -99,6 +99,11 @@ impl<'a> Stepper<'a> {
         self.used
     }
 
+    /// See [`Execution::has_left_log`].
+    pub(super) fn has_left_log(&self) -> bool {
+        self.execution.as_ref().is_some_and(Execution::has_left_log)
+    }
+
     /// Makes this run depend on all inputs that the other one has used.
     pub(super) fn share_usage(&mut self, other: &Stepper<'_>) {
         self.used |= other.used;

@@ -1,5 +1,8 @@
 """The main routes of tests/guests/relay. Each calls the URL in its request's header `to`."""
 
+import asyncio
+import os
+import time
 from datetime import timedelta
 
 from vnode.app import App, race
@@ -56,8 +59,45 @@ async def upload(request: Request, body: Body) -> Response:
     return StreamingResponse(content())
 
 
+# An access token, which a library keeps in a global variable.
+token: list[asyncio.Future[Response]] = []
+
+
+async def token_for(request: Request) -> str:
+    if not token:
+        token.append(asyncio.ensure_future(fetch("GET", target(request))))
+    return (await asyncio.shield(token[0])).text
+
+
+async def hurried(request: Request) -> Response:
+    async def fail() -> None:
+        raise OverflowError
+
+    failing = asyncio.create_task(fail())
+    try:
+        return Response.plain(await asyncio.wait_for(token_for(request), 0.005))
+    except TimeoutError:
+        return Response.plain("none" if failing.done() else "early")
+
+
+async def charged(request: Request) -> Response:
+    """Traps in an instance that had a token, and so is replayed in one that has none."""
+    had_token = bool(token)
+    answer = await fetch("POST", target(request), headers={"token": await token_for(request)})
+    if had_token:
+        os.abort()
+    return Response.plain(f"{answer.text}.")
+
+
+async def timed(request: Request) -> Response:
+    await fetch("POST", target(request))
+    return Response.plain(str(round(time.time() * 1000)))
+
+
 def add_to(service: App) -> None:
     service.post("/relay/whole", anonymous=True)(whole)
     service.put("/relay/upload", anonymous=True, upload=4 << 20)(upload)
-    for handler in (piped, upper, raced):
+    for handler in (charged, timed):
+        service.post(f"/relay/{handler.__name__}", anonymous=True)(handler)
+    for handler in (piped, upper, raced, hurried):
         service.get(f"/relay/{handler.__name__}", anonymous=True)(handler)

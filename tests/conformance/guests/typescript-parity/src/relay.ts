@@ -72,4 +72,42 @@ const uploaded = route('relay.upload', {
   },
 });
 
-export const relayRoutes = [whole, piped, upper, raced, uploaded];
+/** An access token, which a library keeps at the top level. */
+let token: Promise<string> | undefined;
+const tokenFor = (request: Request) =>
+  (token ??= forward(request, { method: 'GET' }).then((answer) => answer.text()));
+
+const hurried = route('relay.hurried', {
+  method: 'GET',
+  path: '/relay/hurried',
+  visibility: 'anonymous',
+  async run(request) {
+    void Promise.reject(new RangeError('nothing awaits this'));
+    return SdkResponse.text(await Promise.race([tokenFor(request), sleep(5).then(() => 'none')]));
+  },
+});
+
+const trap = (): number => trap() + 1;
+
+/** Traps in an instance that had a token, and so is replayed in one that has none. */
+const charged = route('relay.charged', {
+  method: 'POST',
+  path: '/relay/charged',
+  visibility: 'anonymous',
+  async run(request) {
+    const hadToken = token !== undefined;
+    const answer = await forward(request, { headers: { token: await tokenFor(request) } });
+    const text = await answer.text();
+    if (hadToken) trap();
+    return SdkResponse.text(`${text}.`);
+  },
+});
+
+const timed = route('relay.timed', {
+  method: 'POST',
+  path: '/relay/timed',
+  visibility: 'anonymous',
+  run: (request) => forward(request).then(() => SdkResponse.text(`${Date.now()}`)),
+});
+
+export const relayRoutes = [whole, piped, upper, raced, uploaded, hurried, charged, timed];

@@ -1,0 +1,76 @@
+//! Leads one instance through the log of a procedure, round by round.
+
+use std::time::Duration;
+
+use vnode_wasm::app::{Cursor, ProcedureInstance, Progress};
+use vnode_wasm::{Guest, GuestError};
+
+use super::resync::Resync;
+use super::{Log, Round, comparison};
+
+/// How far a procedure has come in one instance.
+#[derive(Default)]
+pub(super) struct Course {
+    cursor: Cursor,
+    /// Set once the replay has made other requests than the log has.
+    resync: Option<Box<Resync>>,
+}
+
+impl Course {
+    pub(super) fn is_concurrent(&self) -> bool {
+        self.cursor.is_concurrent()
+    }
+
+    pub(super) fn has_left_log(&self) -> bool {
+        self.resync.is_some()
+    }
+
+    /// Whether the next round is one that another instance has finished before.
+    pub(super) fn is_replaying(&self, log: &Log) -> bool {
+        self.resync.is_none() && self.cursor.rounds() < log.rounds.len()
+    }
+
+    /// Runs the next round. Returns `None` if that has only replayed a part of the log.
+    pub(super) fn run(
+        &mut self,
+        log: &Log,
+        (guest, instance): (&Guest, &mut ProcedureInstance),
+        budget: Duration,
+        is_quiet: bool,
+    ) -> Result<Option<Progress>, GuestError> {
+        instance.enter(&log.context, budget);
+        let cursor = &mut self.cursor;
+        if let Some(resync) = &mut self.resync {
+            resync.catch_up(log);
+            let Some(next) = resync.next_results(cursor.is_concurrent()) else {
+                return resync.take_requests().map(Some);
+            };
+            cursor.advance_clock(next.now_ms);
+            cursor.draw_from(next.random_stream);
+            let is_quiet = is_quiet || next.is_replayed;
+            let progress = instance.resume(log.id, &next.results, cursor, is_quiet)?;
+            return resync.accept(progress, guest.descriptor());
+        }
+        let position = cursor.rounds();
+        let round = |back| log.rounds.get(position.checked_sub(log.dropped + back)?);
+        let (previous, logged): (Option<&Round>, Option<&Round>) = (round(1), round(0));
+        let is_quiet = is_quiet || logged.is_some();
+        let progress = match previous {
+            None => instance.start((log.id, &log.name), &log.input, cursor, is_quiet)?,
+            Some(round) => {
+                cursor.advance_clock(round.now_ms);
+                instance.resume(log.id, &round.results, cursor, is_quiet)?
+            }
+        };
+        match logged {
+            None => Ok(Some(progress)),
+            Some(one) if comparison::repeats(&progress, one, log.additions.as_deref()) => Ok(None),
+            Some(_) => {
+                let resync = Box::new(Resync::new(log, position, guest.descriptor()));
+                self.resync
+                    .insert(resync)
+                    .accept(progress, guest.descriptor())
+            }
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! What a procedure has done in one round, and how far it has come in one instance.
+
+use serde::Deserialize;
+
+use super::{HttpResponse, Operation, Step};
+use crate::GuestError;
+
+/// The operation with which a procedure answers its caller before it has finished.
+pub const ANSWER: &str = "answer";
+
+/// What a procedure has done in one round.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Progress {
+    /// The operations that it has begun. There are none if it has finished.
+    pub operations: Vec<Operation>,
+    /// Where it has stopped.
+    pub step: Step,
+}
+
+impl Progress {
+    /// Whether the procedure has not finished.
+    pub fn is_waiting(&self) -> bool {
+        matches!(self.step, Step::Waiting(_))
+    }
+
+    /// If the procedure has answered and goes on, the same round without that further work.
+    #[inline]
+    pub fn as_finished(&self) -> Option<Progress> {
+        let answer = self.operations.iter().find(|one| one.name == ANSWER)?;
+        Some(Progress {
+            operations: Vec::new(),
+            step: answer_of(answer).ok()?,
+        })
+    }
+}
+
+pub(super) fn answer_of(operation: &Operation) -> serde_json::Result<Step> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Head {
+        status: Option<u16>,
+        #[serde(default)]
+        headers: Vec<(String, String)>,
+    }
+
+    let Head { status, headers } = serde_json::from_str(&operation.options)?;
+    let body = operation.data.clone();
+    Ok(match status {
+        None => Step::Replied(body),
+        Some(status) => Step::Responded(HttpResponse {
+            status,
+            headers,
+            body,
+        }),
+    })
+}
+
+/// How far a procedure has come in one instance.
+#[derive(Clone, Copy, Default)]
+pub struct Cursor {
+    rounds: usize,
+    last_operation: u32,
+    /// The last round's stream of random numbers, and its position in that.
+    drawn: (u64, u64),
+    /// Whether only [`draw_from`](Self::draw_from) changes that stream.
+    keeps_stream: bool,
+    now_ms: Option<u64>,
+}
+
+impl Cursor {
+    /// The number of rounds that it has run.
+    pub fn rounds(self) -> usize {
+        self.rounds
+    }
+
+    /// Whether it has begun an operation.
+    pub fn is_concurrent(self) -> bool {
+        self.last_operation > 0
+    }
+
+    /// Moves the procedure's clock to this time, unless that is earlier.
+    pub fn advance_clock(&mut self, now_ms: Option<u64>) {
+        self.now_ms = self.now_ms.max(now_ms);
+    }
+
+    /// From now on, draws the random numbers of the round with this number. No stream is used
+    /// twice, so an earlier round leaves the procedure in its present stream.
+    pub fn draw_from(&mut self, round: usize) {
+        (self.drawn, self.keeps_stream) = (self.drawn.max((round as u64, 0)), true);
+    }
+
+    pub(super) fn now_ms(self) -> Option<u64> {
+        self.now_ms
+    }
+
+    /// The next round's stream of random numbers, and its position in that.
+    pub(super) fn random(self) -> (u64, u64) {
+        // Timing decides how many rounds a concurrent procedure takes, but a client's retry must
+        // draw the same numbers.
+        match self.is_concurrent() || self.keeps_stream {
+            true => self.drawn,
+            false => (self.rounds as u64, 0),
+        }
+    }
+
+    pub(super) fn advance(
+        &mut self,
+        operations: &[Operation],
+        drawn: u64,
+    ) -> Result<(), GuestError> {
+        self.drawn = (self.random().0, drawn);
+        self.rounds += 1;
+        for Operation { id, .. } in operations {
+            if std::mem::replace(&mut self.last_operation, *id) >= *id {
+                return Err(GuestError::Contract(
+                    "the ids of operations must increase".into(),
+                ));
+            }
+        }
+        Ok(())
+    }
+}
