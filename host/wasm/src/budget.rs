@@ -65,6 +65,11 @@ impl Budget {
         let left = self.limit.get().saturating_sub(now.saturating_sub(begun));
         (!left.is_zero()).then_some(left)
     }
+
+    /// Whether there is time left, and somebody still waits for the result.
+    pub(crate) fn allows_more(&self) -> bool {
+        self.left().is_some() && is_awaited()
+    }
 }
 
 /// The CPU time that the calling thread has used.
@@ -80,9 +85,9 @@ pub fn thread_cpu_time() -> Duration {
 /// Makes the guest in `store` check its budget at each tick of the engine's epoch, and trap once
 /// the budget is used up. Each call must be preceded by [`check_at_next_tick`].
 pub(crate) fn enforce<T>(store: &mut Store<T>, budget: fn(&T) -> &Budget) {
-    store.epoch_deadline_callback(move |store| match budget(store.data()).left() {
-        Some(_) if is_awaited() => Ok(UpdateDeadline::Continue(1)),
-        _ => Ok(UpdateDeadline::Interrupt),
+    store.epoch_deadline_callback(move |store| match budget(store.data()).allows_more() {
+        true => Ok(UpdateDeadline::Continue(1)),
+        false => Ok(UpdateDeadline::Interrupt),
     });
     check_at_next_tick(store);
 }

@@ -56,7 +56,7 @@ pub mod interface {
     pub(super) const EXPIRY: &str = "vnode:host/expiry@0.1.";
     pub(super) const EFFECTS: &str = "vnode:host/effects@0.1.";
     pub(super) const TABLES: &str = "vnode:host/tables@0.1.";
-    pub(super) const OFFERED: [&str; 14] = [
+    pub(super) const OFFERED: [&str; 15] = [
         TABLES,
         OPERATIONS,
         SOURCE,
@@ -64,6 +64,7 @@ pub mod interface {
         EFFECTS,
         EXPIRY,
         "vnode:host/caller@0.1.",
+        "vnode:host/crypto@0.1.",
         "vnode:host/keyspace@0.1.",
         "vnode:host/ranges@0.1.",
         "vnode:host/request@0.1.",
@@ -103,7 +104,7 @@ pub enum LoadError {
          vnode:host/store, vnode:host/log, vnode:host/expiry, vnode:host/ranges, \
          vnode:host/effects, vnode:host/caller, vnode:host/request, vnode:host/outbound, \
          vnode:host/operations, vnode:host/source, vnode:host/keyspace, vnode:host/tables, \
-         vnode:host/usage, wasi:config/store and what the standard library needs"
+         vnode:host/usage, vnode:host/crypto, wasi:config/store and what the standard library needs"
     )]
     Import {
         /// The name of the import.

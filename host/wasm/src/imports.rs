@@ -1,5 +1,6 @@
 //! The host functions that a guest can call, such as `store` and `log`.
 
+mod crypto;
 mod effects;
 mod expiry;
 mod keyspace;
@@ -21,13 +22,14 @@ use super::bindings::vnode::host as contract;
 use super::bindings::vnode::host::log::Level;
 use super::bindings::vnode::host::store::{Error, Object, Page, Projection, Row};
 use super::optional_exports::{
-    self, keyspace_import, operations_import, outbound_import, usage_import,
+    self, crypto_import, keyspace_import, operations_import, outbound_import, usage_import,
 };
 use super::refusal::Refusal;
 use super::siblings::SiblingsTooBig;
 use super::state::{Lifetime, VnodeState};
 use super::usage::{self, Usage};
 use super::wasi::{Stream, WasiState};
+use crypto::CryptoCall;
 use output::Origin;
 
 pub(super) use output::GuestOutput;
@@ -47,6 +49,10 @@ pub(super) fn add_to_linker(linker: &mut Linker<VnodeState>) -> wasmtime::Result
     optional_exports::tables_import::add_to_linker::<_, HostCall<'static>>(linker, HostCall::on)?;
     optional_exports::request::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     usage_import::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
+    crypto_import::add_to_linker::<_, CryptoCall<'static>>(linker, |state| CryptoCall {
+        budget: state.budget(),
+        memory: &state.memory,
+    })?;
     contract::store::add_to_linker::<_, HostCall<'static>>(linker, HostCall::on)
 }
 
@@ -55,6 +61,10 @@ pub(super) fn add_scratch_to_linker(linker: &mut Linker<Scratch>) -> wasmtime::R
     usage_import::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
     operations_import::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
     optional_exports::tables_import::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
+    crypto_import::add_to_linker::<_, CryptoCall<'static>>(linker, |state| CryptoCall {
+        budget: state.budget(),
+        memory: &state.allowance,
+    })?;
     contract::caller::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
     contract::log::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)
 }

@@ -43,6 +43,11 @@ impl MemoryLimiter {
         self.memory_bytes.saturating_sub(self.image_bytes)
     }
 
+    /// The limit, in bytes.
+    pub(super) fn bytes_max(&self) -> usize {
+        self.memory_bytes_max
+    }
+
     /// Resets the memory count after the instance was dropped.
     pub(super) fn reset(&mut self) {
         self.memory_bytes = 0;

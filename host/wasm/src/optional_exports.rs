@@ -28,6 +28,14 @@ mod usage {
     });
 }
 
+mod crypto {
+    wasmtime::component::bindgen!({
+        path: "../../wit",
+        inline: "package vnode-host:optional@0.1.0; world crypto-import { import vnode:host/crypto@0.1.0; }",
+        imports: { default: trappable },
+    });
+}
+
 mod workflows {
     wasmtime::component::bindgen!({
         path: "../../wit",
@@ -129,6 +137,7 @@ pub(super) use app::vnode::host::request;
 pub(super) use app::{AppExport, AppExportIndices};
 pub(super) use batch::{BatchExport, BatchExportIndices};
 pub(super) use commands::CommandsExportIndices;
+pub(super) use crypto::vnode::host::crypto as crypto_import;
 pub(super) use keyspace::vnode::host::keyspace as keyspace_import;
 pub(super) use lifecycle::{LifecycleExport, LifecycleExportIndices};
 pub(super) use migration::exports::vnode::host::migration::Row;

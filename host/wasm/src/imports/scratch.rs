@@ -18,7 +18,7 @@ use crate::{Engine, Guest, random};
 /// The state of an auxiliary instance, which runs `describe`, `merge`, `migrate`, procedures or
 /// workflows. It has no access to rows.
 pub(crate) struct Scratch {
-    allowance: MemoryLimiter,
+    pub(super) allowance: MemoryLimiter,
     output: GuestOutput,
     drawn: u64,
     budget: Budget,
