@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vnode_protocol::app::additions::Additions;
-use vnode_wasm::app::{Call, Context, Input, Operation, ProcedureInstance, Progress};
-use vnode_wasm::{Budget, GuestError, thread_cpu_time};
+use vnode_wasm::app::{Call, Context, Input, Operation, OwnInstance, ProcedureInstance, Progress};
+use vnode_wasm::{Budget, Guest, GuestError, thread_cpu_time};
 
 pub use self::comparison::Candidate;
 use self::course::Course;
@@ -86,6 +86,7 @@ pub struct Execution {
     course: Course,
     /// Whether a round in an instance of its own has exceeded [`LIGHT_ROUND`].
     is_heavy: bool,
+    has_blocked: bool,
     slowest_round: Duration,
     /// Whether other procedures have used its private instance before.
     is_in_spare: bool,
@@ -102,7 +103,7 @@ enum Place {
         id: u64,
         context: Arc<Context>,
     },
-    Private(Box<ProcedureInstance>),
+    Private(Box<OwnInstance>),
 }
 
 impl Execution {
@@ -114,6 +115,7 @@ impl Execution {
             place: Place::Nowhere,
             course: Course::default(),
             is_heavy: false,
+            has_blocked: false,
             slowest_round: Duration::ZERO,
             is_in_spare: false,
         }
@@ -125,7 +127,7 @@ impl Execution {
     /// If the guest fails.
     pub fn replayed(version: Arc<GuestVersion>, log: &Log) -> Result<Execution, GuestError> {
         let budget = version.guest.limits().command_budget;
-        let mut instance = Box::new(ProcedureInstance::new(&version.guest, 0, budget)?);
+        let mut instance = Box::new(own_instance(&version.guest, 0)?);
         let mut execution = Execution::new(version);
         // If the replay leaves the log, the next step does the rest.
         while execution.course.is_replaying(log) {
@@ -152,6 +154,11 @@ impl Execution {
     /// the log's, and cannot be compared with another version round by round.
     pub fn has_left_log(&self) -> bool {
         self.course.has_left_log()
+    }
+
+    /// Whether it has made a blocking call, which a shared instance would refuse.
+    pub fn has_blocked(&self) -> bool {
+        self.has_blocked
     }
 
     /// Whether an instance holds the procedure, so that its next round needs no replay.
@@ -204,6 +211,11 @@ impl Execution {
         let progress = loop {
             let guest = (&*version.guest, &mut *instance);
             let progress = self.course.run(log, guest, budget, self.is_quiet)?;
+            if instance.has_refused_to_block() {
+                shared.instance = Some(instance);
+                let why = "it has made a blocking call, and is too long to move to its own thread";
+                return Err(GuestError::Contract(why.into()));
+            }
             if progress.is_some() || slice.left().is_none() {
                 break progress;
             }
@@ -237,6 +249,7 @@ impl Execution {
             let spare = self.version.procedures.take_spare();
             self.is_in_spare = spare.is_some();
             self.course = Course::default();
+            let spare = spare.map(|one| OwnInstance::new(&self.version.guest, one));
             self.place = spare.map_or(Place::Nowhere, |one| Place::Private(Box::new(one)));
         }
         self.slowest_round = Duration::ZERO;
@@ -260,7 +273,7 @@ impl Execution {
             None => {
                 log.check_whole()?;
                 self.course = Course::default();
-                Box::new(ProcedureInstance::new(&self.version.guest, 0, budget)?)
+                Box::new(own_instance(&self.version.guest, 0)?)
             }
         };
         let progress = loop {
@@ -274,12 +287,16 @@ impl Execution {
                 break progress;
             }
         };
+        self.has_blocked |= instance.has_blocked();
         // After another replay, it would leave its log again.
-        let is_movable = !self.is_heavy && log.is_whole() && !self.has_left_log();
+        let is_movable =
+            !self.is_heavy && !self.has_blocked && log.is_whole() && !self.has_left_log();
         let can_return = self.is_concurrent() && slot.is_some() && is_movable;
         if progress.is_waiting() && !can_return {
             self.place = Place::Private(instance);
-        } else if !progress.is_waiting() || instance.cancel(log.id).is_ok() {
+        } else if let Some(mut instance) = instance.into_shared()
+            && (!progress.is_waiting() || instance.cancel(log.id).is_ok())
+        {
             self.version.procedures.offer(instance, slot);
         }
         Ok(progress)
@@ -291,7 +308,7 @@ impl Execution {
     }
 
     /// Removes the procedure from a shared instance, or returns its private one.
-    fn leave(&mut self) -> Option<Box<ProcedureInstance>> {
+    fn leave(&mut self) -> Option<Box<OwnInstance>> {
         /// Dropping a suspended procedure only runs its destructors.
         const CANCEL_BUDGET: Duration = Duration::from_millis(5);
         match std::mem::replace(&mut self.place, Place::Nowhere) {
@@ -315,6 +332,12 @@ impl Execution {
             }
         }
     }
+}
+
+/// A new instance. A `hash_seed` other than 0 changes the iteration order of its hash maps.
+fn own_instance(guest: &Guest, hash_seed: u64) -> Result<OwnInstance, GuestError> {
+    let instance = ProcedureInstance::new(guest, hash_seed, guest.limits().command_budget)?;
+    Ok(OwnInstance::new(guest, instance))
 }
 
 impl Drop for Execution {

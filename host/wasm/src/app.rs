@@ -1,5 +1,6 @@
 //! Reads the manifest of a web application, and runs its procedures; see wit/app.wit.
 
+pub(crate) mod own;
 mod progress;
 
 use std::sync::Arc;
@@ -11,10 +12,11 @@ use vnode_protocol::descriptor::{Aggregate, CommandKind, CommandSpec, Descriptor
 use vnode_protocol::resp::wire::{self, ReplyLimits};
 use wasmtime::Store;
 
-pub use self::progress::{ANSWER, Cursor, Progress};
+pub use self::own::OwnInstance;
+use self::own::Waits;
+pub use self::progress::{ANSWER, Cue, Cursor, Progress, RunsRounds, Turn};
 use crate::guest::{interface, types};
 use crate::imports::Scratch;
-use crate::imports::operations::Collected;
 pub use crate::imports::operations::Operation;
 pub use crate::imports::procedure::Context;
 pub use crate::optional_exports::app_types::{
@@ -37,6 +39,7 @@ pub(crate) struct App {
     pub(crate) workflows: Option<WorkflowsExportIndices>,
     pub(crate) text: Option<TextExportIndices>,
     advances_clock: bool,
+    can_block: bool,
 }
 
 impl Guest {
@@ -106,9 +109,11 @@ impl App {
                 .filter_map(|(name, one)| Some((name, one.upload?)))
                 .collect();
             let component = pre.component().component_type();
-            app.manifest.has_operations = component
-                .imports(engine.wasmtime())
-                .any(|(name, _)| name.starts_with(interface::OPERATIONS));
+            let imports = |prefix| {
+                (component.imports(engine.wasmtime())).any(|(name, _)| name.starts_with(prefix))
+            };
+            app.manifest.has_operations = imports(interface::OPERATIONS);
+            app.can_block = imports(interface::BLOCKING);
         }
         (app.manifest.files.insert_appended(component)).map_err(LoadError::Invalid)?;
         app.manifest = app
@@ -212,11 +217,14 @@ impl ProcedureInstance {
         self.store.data_mut().enter(context, budget);
     }
 
-    /// Starts the entered procedure. Its log lines are dropped if it `is_quiet`.
-    ///
-    /// # Errors
-    /// If the guest fails, or its step is invalid.
-    pub fn start(
+    /// Whether the guest has tried to block since the last such question. Its step then means
+    /// nothing, and it needs an [`OwnInstance`].
+    pub fn has_refused_to_block(&mut self) -> bool {
+        let waits = &mut self.store.data_mut().waits;
+        matches!(std::mem::take(waits), Waits::Refused)
+    }
+
+    fn start(
         &mut self,
         (id, name): (u64, &str),
         input: &Input,
@@ -240,11 +248,7 @@ impl ProcedureInstance {
         self.end_round(step, cursor)
     }
 
-    /// Resumes the entered procedure.
-    ///
-    /// # Errors
-    /// If the guest fails, or its step is invalid.
-    pub fn resume(
+    fn resume(
         &mut self,
         id: u64,
         results: &[Vec<u8>],
@@ -288,12 +292,8 @@ impl ProcedureInstance {
         cancelled.map_err(|error| failure(&mut self.store, &error))
     }
 
-    fn begin_round(&mut self, (stream, drawn): (u64, u64), now_ms: Option<u64>, is_quiet: bool) {
-        let state = self.store.data_mut();
-        state.begin_round(stream, now_ms, is_quiet);
-        *state.drawn_mut() = drawn;
-        state.collected = Collected::default();
-        state.collected.operations = Some(Vec::new());
+    fn begin_round(&mut self, random: (u64, u64), now_ms: Option<u64>, is_quiet: bool) {
+        (self.store.data_mut()).prepare_round(random, now_ms, is_quiet);
     }
 
     fn end_round(
@@ -304,6 +304,9 @@ impl ProcedureInstance {
         let step = step.map_err(|error| failure(&mut self.store, &error))?;
         let state = self.store.data_mut();
         state.end_call();
+        if let Waits::Through(link) = &state.waits {
+            *cursor = link.cursor;
+        }
         let operations = state.collected.operations.take();
         let mut operations = operations
             .filter(|_| matches!(step, Step::Waiting(_)))
@@ -340,6 +343,17 @@ impl ProcedureInstance {
                 Err(error) => Err(GuestError::Contract(error.to_string())),
             },
             step => Ok(step),
+        }
+    }
+}
+
+impl RunsRounds for ProcedureInstance {
+    #[inline]
+    fn run(&mut self, turn: Turn<'_>, cursor: &mut Cursor) -> Result<Progress, GuestError> {
+        self.enter(turn.context, turn.budget);
+        match turn.cue {
+            Cue::Start(name, input) => self.start((turn.id, name), input, cursor, turn.is_quiet),
+            Cue::Resume(results) => self.resume(turn.id, results, cursor, turn.is_quiet),
         }
     }
 }

@@ -13,6 +13,8 @@ use wasmtime::{Store, UpdateDeadline};
 thread_local! {
     /// Whoever waits for this thread's guest, if it may give up.
     static WAITER: RefCell<Option<Weak<()>>> = const { RefCell::new(None) };
+    /// The CPU time that other threads have used while this one waited for them.
+    static DELEGATED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
 /// Runs `work`, and interrupts its guests as soon as `waiter` is gone.
@@ -79,7 +81,22 @@ pub fn thread_cpu_time() -> Duration {
         // seed differ.
         return Duration::ZERO;
     }
-    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default() + DELEGATED.get()
+}
+
+/// Counts work that another thread has done for this one in [`thread_cpu_time`].
+pub(crate) fn add_delegated(time: Duration) {
+    DELEGATED.set(DELEGATED.get() + time);
+}
+
+/// The argument of the present [`interrupt_without`].
+pub(crate) fn waiter() -> Option<Weak<()>> {
+    WAITER.with_borrow(Clone::clone)
+}
+
+/// Makes this thread work for the waiter of another.
+pub(crate) fn set_waiter(waiter: Option<Weak<()>>) {
+    WAITER.set(waiter);
 }
 
 /// Makes the guest in `store` check its budget at each tick of the engine's epoch, and trap once

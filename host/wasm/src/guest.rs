@@ -47,6 +47,7 @@ pub mod interface {
     pub(super) const SOURCE: &str = "vnode:host/source@0.1.0";
     pub(super) const OUTBOUND: &str = "vnode:host/outbound@0.1.";
     pub(crate) const OPERATIONS: &str = "vnode:host/operations@0.1.";
+    pub(crate) const BLOCKING: &str = "vnode:host/blocking@0.1.";
     pub(super) const BATCH: &str = "vnode:host/batch@0.1.0";
     pub(super) const LIFECYCLE: &str = "vnode:host/lifecycle@0.1.0";
     pub(super) const MIGRATION: &str = "vnode:host/migration@0.1.0";
@@ -56,7 +57,8 @@ pub mod interface {
     pub(super) const EXPIRY: &str = "vnode:host/expiry@0.1.";
     pub(super) const EFFECTS: &str = "vnode:host/effects@0.1.";
     pub(super) const TABLES: &str = "vnode:host/tables@0.1.";
-    pub(super) const OFFERED: [&str; 15] = [
+    pub(super) const OFFERED: [&str; 16] = [
+        BLOCKING,
         TABLES,
         OPERATIONS,
         SOURCE,
@@ -104,7 +106,8 @@ pub enum LoadError {
          vnode:host/store, vnode:host/log, vnode:host/expiry, vnode:host/ranges, \
          vnode:host/effects, vnode:host/caller, vnode:host/request, vnode:host/outbound, \
          vnode:host/operations, vnode:host/source, vnode:host/keyspace, vnode:host/tables, \
-         vnode:host/usage, vnode:host/crypto, wasi:config/store and what the standard library needs"
+         vnode:host/usage, vnode:host/crypto, vnode:host/blocking, wasi:config/store and what the \
+         standard library needs"
     )]
     Import {
         /// The name of the import.

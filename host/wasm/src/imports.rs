@@ -22,7 +22,8 @@ use super::bindings::vnode::host as contract;
 use super::bindings::vnode::host::log::Level;
 use super::bindings::vnode::host::store::{Error, Object, Page, Projection, Row};
 use super::optional_exports::{
-    self, crypto_import, keyspace_import, operations_import, outbound_import, usage_import,
+    self, blocking_import, crypto_import, keyspace_import, operations_import, outbound_import,
+    usage_import,
 };
 use super::refusal::Refusal;
 use super::siblings::SiblingsTooBig;
@@ -59,6 +60,7 @@ pub(super) fn add_to_linker(linker: &mut Linker<VnodeState>) -> wasmtime::Result
 pub(super) fn add_scratch_to_linker(linker: &mut Linker<Scratch>) -> wasmtime::Result<()> {
     optional_exports::request::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
     usage_import::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
+    blocking_import::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
     operations_import::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
     optional_exports::tables_import::add_to_linker::<_, HasSelf<Scratch>>(linker, |state| state)?;
     crypto_import::add_to_linker::<_, CryptoCall<'static>>(linker, |state| CryptoCall {

@@ -62,6 +62,14 @@ mod outbound {
     });
 }
 
+mod blocking {
+    wasmtime::component::bindgen!({
+        path: "../../wit",
+        inline: "package vnode-host:optional@0.1.0; world blocking-import { import vnode:host/blocking@0.1.0; }",
+        imports: { default: trappable },
+    });
+}
+
 mod operations {
     wasmtime::component::bindgen!({
         path: "../../wit",
@@ -136,6 +144,7 @@ pub(super) use app::exports::vnode::host::app as app_types;
 pub(super) use app::vnode::host::request;
 pub(super) use app::{AppExport, AppExportIndices};
 pub(super) use batch::{BatchExport, BatchExportIndices};
+pub(super) use blocking::vnode::host::blocking as blocking_import;
 pub(super) use commands::CommandsExportIndices;
 pub(super) use crypto::vnode::host::crypto as crypto_import;
 pub(super) use keyspace::vnode::host::keyspace as keyspace_import;

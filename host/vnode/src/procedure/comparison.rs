@@ -12,13 +12,13 @@ use vnode_ring::rollout::guard::{Cause, Distance, Probe, diagnose};
 use vnode_ring::rollout::shadow::{Difference, Side};
 use vnode_ring::service::Guarding;
 use vnode_wasm::GuestError;
-use vnode_wasm::app::{Call, Input, Operation, ProcedureInstance, Progress, Step};
+use vnode_wasm::app::{Call, Input, Operation, OwnInstance, Progress, Step};
 
 use super::course::Course;
 use super::{example, pruning};
 use crate::guard::{Guard, Role};
 use crate::guest_version::GuestVersion;
-use crate::procedure::{Execution, Log, Round};
+use crate::procedure::{Execution, Log, Round, own_instance};
 use crate::service::Service;
 
 /// The maximum length of the description of a step.
@@ -161,20 +161,27 @@ impl Candidate {
     fn probe(&self, log: &Log, probe: Probe) -> Option<Progress> {
         let guest = &if probe.new { &self.new } else { &self.old }.guest;
         let budget = guest.limits().command_budget;
-        let mut instance = ProcedureInstance::new(guest, probe.hash_seed, budget).ok()?;
-        let mut once = || {
+        let replay = |instance: &mut OwnInstance| {
             let (mut course, mut progress) = (Course::default(), None);
             while progress.is_none() && !course.has_left_log() {
-                progress = course.run(log, (guest, &mut instance), budget, true).ok()?;
+                progress = course.run(log, (guest, instance), budget, true).ok()?;
             }
-            instance.cancel(log.id).ok()?;
             let progress = progress.filter(|_| !course.has_left_log())?;
             Some(progress.as_finished().unwrap_or(progress))
         };
+        let mut instance = own_instance(guest, probe.hash_seed).ok()?;
         if probe.warm {
-            once()?;
+            replay(&mut instance)?;
+            instance = match instance.into_shared() {
+                Some(mut used) => used
+                    .cancel(log.id)
+                    .ok()
+                    .map(|()| OwnInstance::new(guest, *used))?,
+                // A blocked procedure cannot leave its instance.
+                None => own_instance(guest, probe.hash_seed).ok()?,
+            };
         }
-        once()
+        replay(&mut instance)
     }
 
     fn record(&self, cause: Cause, log: &Log, old: &Progress, new: &Progress) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vnode_wasm::app::{Cursor, ProcedureInstance, Progress};
+use vnode_wasm::app::{Cue, Cursor, Progress, RunsRounds, Turn};
 use vnode_wasm::{Guest, GuestError};
 
 use super::resync::Resync;
@@ -34,11 +34,10 @@ impl Course {
     pub(super) fn run(
         &mut self,
         log: &Log,
-        (guest, instance): (&Guest, &mut ProcedureInstance),
+        (guest, instance): (&Guest, &mut impl RunsRounds),
         budget: Duration,
         is_quiet: bool,
     ) -> Result<Option<Progress>, GuestError> {
-        instance.enter(&log.context, budget);
         let cursor = &mut self.cursor;
         if let Some(resync) = &mut self.resync {
             resync.catch_up(log);
@@ -47,21 +46,19 @@ impl Course {
             };
             cursor.advance_clock(next.now_ms);
             cursor.draw_from(next.random_stream);
-            let is_quiet = is_quiet || next.is_replayed;
-            let progress = instance.resume(log.id, &next.results, cursor, is_quiet)?;
+            let cue = Cue::Resume(&next.results);
+            let turn = turn_of(log, cue, budget, is_quiet || next.is_replayed);
+            let progress = instance.run(turn, cursor)?;
             return resync.accept(progress, guest.descriptor());
         }
         let position = cursor.rounds();
         let round = |back| log.rounds.get(position.checked_sub(log.dropped + back)?);
         let (previous, logged): (Option<&Round>, Option<&Round>) = (round(1), round(0));
-        let is_quiet = is_quiet || logged.is_some();
-        let progress = match previous {
-            None => instance.start((log.id, &log.name), &log.input, cursor, is_quiet)?,
-            Some(round) => {
-                cursor.advance_clock(round.now_ms);
-                instance.resume(log.id, &round.results, cursor, is_quiet)?
-            }
-        };
+        cursor.advance_clock(previous.and_then(|round| round.now_ms));
+        let start = Cue::Start(&log.name, &log.input);
+        let cue = previous.map_or(start, |round| Cue::Resume(&round.results));
+        let turn = turn_of(log, cue, budget, is_quiet || logged.is_some());
+        let progress = instance.run(turn, cursor)?;
         match logged {
             None => Ok(Some(progress)),
             Some(one) if comparison::repeats(&progress, one, log.additions.as_deref()) => Ok(None),
@@ -72,5 +69,15 @@ impl Course {
                     .accept(progress, guest.descriptor())
             }
         }
+    }
+}
+
+fn turn_of<'a>(log: &'a Log, cue: Cue<'a>, budget: Duration, is_quiet: bool) -> Turn<'a> {
+    Turn {
+        id: log.id,
+        context: &log.context,
+        budget,
+        is_quiet,
+        cue,
     }
 }

@@ -1,12 +1,48 @@
-//! What a procedure has done in one round, and how far it has come in one instance.
+//! What a procedure gets and does in one round, and how far it has come in one instance.
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::{HttpResponse, Operation, Step};
+use super::{Context, HttpResponse, Input, Operation, Step};
 use crate::GuestError;
 
 /// The operation with which a procedure answers its caller before it has finished.
 pub const ANSWER: &str = "answer";
+
+/// An instance that runs the rounds of procedures.
+pub trait RunsRounds {
+    /// Runs the round at `cursor`, and advances that.
+    ///
+    /// # Errors
+    /// If the guest fails, or its step is invalid. The instance is then unusable.
+    fn run(&mut self, turn: Turn<'_>, cursor: &mut Cursor) -> Result<Progress, GuestError>;
+}
+
+/// What a procedure gets for one round.
+#[derive(Clone, Copy)]
+pub struct Turn<'a> {
+    /// Identifies the procedure in its instance.
+    pub id: u64,
+    /// Its time, randomness and caller.
+    pub context: &'a Arc<Context>,
+    /// The CPU time for this round.
+    pub budget: Duration,
+    /// Whether its log lines are dropped.
+    pub is_quiet: bool,
+    /// What the round begins with.
+    pub cue: Cue<'a>,
+}
+
+/// What a round begins with.
+#[derive(Clone, Copy)]
+pub enum Cue<'a> {
+    /// The name and the input of the procedure.
+    Start(&'a str, &'a Input),
+    /// The results of what it waits for.
+    Resume(&'a [Vec<u8>]),
+}
 
 /// What a procedure has done in one round.
 #[derive(Clone, Debug, PartialEq)]

@@ -9,6 +9,7 @@ use super::output::{GuestOutput, Origin};
 use super::procedure::{Context, Procedures};
 use super::{Level, contract};
 use crate::GuestError;
+use crate::app::own::Waits;
 use crate::budget::{self, Budget};
 use crate::memory::MemoryLimiter;
 use crate::usage::{self, Usage};
@@ -26,6 +27,7 @@ pub(crate) struct Scratch {
     pub(crate) collected: Collected,
     /// Whether the guest has called `usage.declare`.
     pub(crate) reports_usage: bool,
+    pub(crate) waits: Waits,
 }
 
 impl Scratch {
@@ -40,6 +42,7 @@ impl Scratch {
             procedures: None,
             collected: Collected::default(),
             reports_usage: false,
+            waits: Waits::default(),
         };
         let mut store = wasmtime::Store::new(engine.wasmtime(), state);
         store.limiter(|state| &mut state.allowance);
@@ -81,6 +84,19 @@ impl Scratch {
         if let Some(procedures) = &mut self.procedures {
             procedures.context = Some(Arc::clone(context));
         }
+    }
+
+    /// Prepares the round that a procedure runs next, which may begin operations.
+    pub(crate) fn prepare_round(
+        &mut self,
+        (stream, drawn): (u64, u64),
+        now_ms: Option<u64>,
+        is_quiet: bool,
+    ) {
+        self.begin_round(stream, now_ms, is_quiet);
+        *self.drawn_mut() = drawn;
+        self.collected = Collected::default();
+        self.collected.operations = Some(Vec::new());
     }
 
     pub(crate) fn begin_round(&mut self, round: u64, now_ms: Option<u64>, is_quiet: bool) {

@@ -297,7 +297,8 @@ impl<'a> Stepper<'a> {
             });
             let version = execution.version();
             // These threads compete for cores, so wall-clock time would prolong the isolation.
-            if done.step.is_err() || execution.slowest_round() > INLINE_BUDGET {
+            let is_unfit = execution.slowest_round() > INLINE_BUDGET || execution.has_blocked();
+            if done.step.is_err() || is_unfit {
                 version.procedures.isolate(number);
             }
             match &done.step {
