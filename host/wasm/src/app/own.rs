@@ -62,7 +62,7 @@ struct Resumption {
 enum Location {
     Here(Box<ProcedureInstance>),
     /// Dropping the channels makes the guest trap, which ends its thread.
-    Blocked(Sender<Resumption>, parking_lot::Mutex<Receiver<Report>>),
+    Blocked(Sender<Resumption>, Receiver<Report>),
     Lost,
 }
 
@@ -120,7 +120,7 @@ impl OwnInstance {
                     waiter: budget::waiter(),
                 };
                 resume.send(resumption).ok()?;
-                (resume, reports.into_inner())
+                (resume, reports)
             }
             _ => return None,
         };
@@ -128,7 +128,7 @@ impl OwnInstance {
         self.has_blocked |= report.instance.is_none();
         self.location = match report.instance.take() {
             Some(instance) => Location::Here(instance),
-            None => Location::Blocked(resume, reports.into()),
+            None => Location::Blocked(resume, reports),
         };
         Some(report)
     }
