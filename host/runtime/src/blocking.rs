@@ -5,9 +5,6 @@ use std::io;
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, spawn_blocking};
 
-/// The stack that a thread which runs a guest needs besides the guest's.
-pub(crate) const HOST_STACK_BYTES: usize = 2 << 20;
-
 /// Runs blocking work off the control runtime. The simulator, which has one thread, runs it inline.
 ///
 /// # Errors

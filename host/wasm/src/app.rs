@@ -12,8 +12,8 @@ use vnode_protocol::descriptor::{Aggregate, CommandKind, CommandSpec, Descriptor
 use vnode_protocol::resp::wire::{self, ReplyLimits};
 use wasmtime::Store;
 
-pub use self::own::OwnInstance;
 use self::own::Waits;
+pub use self::own::{HOST_STACK_BYTES, OwnInstance};
 pub use self::progress::{ANSWER, Cue, Cursor, Progress, RunsRounds, Turn};
 use crate::guest::{interface, types};
 use crate::imports::Scratch;

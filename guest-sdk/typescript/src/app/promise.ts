@@ -206,7 +206,8 @@ function settle(cell: Cell, state: Cell['state'], value: unknown): void {
     if (jobs !== cell.jobs) jobs.borrowed--;
     if (state === 'rejected') noteHandled(cell, jobs);
     const runsAnywhere = jobs === TOP_LEVEL || !(follower.handlers ?? follower.body);
-    (runsAnywhere || (current.adoptsJobs && jobs.hasFinished) ? current : jobs).ready.push(follower);
+    const isAdopted = current.adoptsJobs && jobs.hasFinished;
+    (runsAnywhere || isAdopted ? current : jobs).ready.push(follower);
   }
 }
 

@@ -125,7 +125,7 @@ export function exportsOf(program: Program) {
     // After a trap, the host drops this instance and replays the run in another.
     const isStuck = 'thrown' in round && round.thrown instanceof Stalled;
     if (instance.hasCutRun && (isStuck || run.isStranded)) {
-      throw new Error('this request awaits a promise of another, which has lost its fetch or timer');
+      throw new Error('it awaits a promise of another request, which has lost its fetch or timer');
     }
     if ('calls' in round) {
       waiting.set(id, run);

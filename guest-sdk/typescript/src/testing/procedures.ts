@@ -167,7 +167,7 @@ export function runProcedure<T>(body: () => T | PromiseLike<T>, scope: Procedure
   while ('calls' in round) {
     const results = entries.results(round);
     if (answer && results.length === 0) {
-      scope.log('warn', 'the procedure had answered, and its remaining work was stopped after 30 s');
+      scope.log('warn', 'it had answered, and its remaining work was stopped after 30 s');
       first.run.cancel();
       round = answer;
       break;

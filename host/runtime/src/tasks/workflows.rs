@@ -24,7 +24,7 @@ use vnode_workflow::tasks::Attempt;
 use vnode_workflow::{Fault, Head, Log};
 
 use crate::Runtime;
-use crate::blocking::{HOST_STACK_BYTES, run_on_own_thread};
+use crate::blocking::run_on_own_thread;
 use crate::router::options::WithOptions;
 use crate::router::{call, coverage, read};
 
@@ -146,7 +146,7 @@ pub async fn check(
     most: usize,
 ) -> Result<Vec<Divergence>, Failure> {
     let mut checker = Checker {
-        stack_bytes: guest.limits().stack_bytes_max + HOST_STACK_BYTES,
+        stack_bytes: guest.limits().stack_bytes_max + vnode_wasm::app::HOST_STACK_BYTES,
         workflows: Workflows::of(guest),
         found: Vec::new(),
         most,

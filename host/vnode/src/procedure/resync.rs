@@ -173,7 +173,9 @@ impl Resync {
                 results.push(Vec::new());
                 return true;
             };
-            id.inspect(|id| drop(self.ids.remove(id)));
+            if let Some(id) = id {
+                self.ids.remove(id);
+            }
             now_ms = now_ms.max(ended.now_ms);
             results.push(ended.result);
             false

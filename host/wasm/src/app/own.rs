@@ -15,8 +15,8 @@ use crate::optional_exports::blocking_import::Host;
 use crate::usage::{self, Usage};
 use crate::{Guest, GuestError, budget};
 
-/// The stack that the host's functions need beside the guest's.
-const HOST_STACK_BYTES: usize = 2 << 20;
+/// The stack that a thread for guest code needs besides the guest's own.
+pub const HOST_STACK_BYTES: usize = 2 << 20;
 
 /// What happens if the guest tries to block.
 #[derive(Default)]

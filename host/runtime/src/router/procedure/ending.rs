@@ -1,6 +1,6 @@
 //! Records how a procedure has ended: for the log, the status, the breaker and a rollout's gate.
-//! Every procedure that has begun passes through [`Procedure::end`], also if it is dropped. One that
-//! goes on after its answer does so twice.
+//! Every procedure that has begun passes through [`Procedure::end`], also if it is dropped. One
+//! that goes on after its answer does so twice.
 
 use std::time::Duration;
 

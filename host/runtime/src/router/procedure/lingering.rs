@@ -1,7 +1,7 @@
 //! Lets a procedure go on after its answer, for example to finish a fetch that nobody awaits.
 //!
-//! It runs in its caller's task until it answers, and only then moves to a task of its own. A caller
-//! who leaves before that still drops it.
+//! It runs in its caller's task until it answers, and only then moves to a task of its own. A
+//! caller who leaves before that still drops it.
 
 use std::future::poll_fn;
 use std::sync::Arc;

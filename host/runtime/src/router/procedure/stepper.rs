@@ -17,13 +17,13 @@ use vnode::guest_version::GuestVersion;
 use vnode::memory_budget::Reservation;
 use vnode::procedure::{Execution, Log};
 use vnode::service::Service;
-use vnode_wasm::app::Progress;
+use vnode_wasm::app::{HOST_STACK_BYTES, Progress};
 use vnode_wasm::usage::{self, Usage};
 use vnode_wasm::{GuestError, interrupt_without};
 
 use super::ending;
 use crate::Runtime;
-use crate::blocking::{HOST_STACK_BYTES, lower_priority, run_on_own_thread};
+use crate::blocking::{lower_priority, run_on_own_thread};
 
 /// How long a procedure may block an executor (invariant 5).
 const INLINE_BUDGET: Duration = Duration::from_millis(20);
