@@ -77,6 +77,7 @@ impl Forum {
 
     /// Stores the users and the posts.
     pub(crate) fn fill(self, site: &Site) {
+        let site = &site.with("content-type", "application/json");
         let fill_board = |board: usize| {
             let dice = &mut Dice::new(board as u64);
             let user = |id| json!({"id": id, "name": words(dice, 2), "bio": words(dice, 8)});
