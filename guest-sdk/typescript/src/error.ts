@@ -13,7 +13,11 @@ export class CommandError extends Error {
 
 /** A failed fetch, body or sleep. The Fetch standard requires a `TypeError`. */
 export class OperationError extends TypeError {
-  constructor(override readonly cause: CommandError) {
+  /** @param isOfWork Whether the operation has an effect, as a fetch has and a sleep has not. */
+  constructor(
+    override readonly cause: CommandError,
+    readonly isOfWork = false,
+  ) {
     super(cause.message);
   }
 }

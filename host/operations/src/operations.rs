@@ -46,7 +46,6 @@ pub struct Operations<'a> {
     response: Option<oneshot::Sender<Streamed>>,
     is_route: bool,
     has_responded: bool,
-    responses_received: usize,
     is_client_gone: watch::Sender<bool>,
     /// Why no operation may begin any more.
     shutdown: Option<Error>,
@@ -102,7 +101,6 @@ impl<'a> Operations<'a> {
             response,
             is_route,
             has_responded: false,
-            responses_received: 0,
             is_client_gone: watch::Sender::new(false),
             shutdown: None,
         }
@@ -111,12 +109,6 @@ impl<'a> Operations<'a> {
     /// Whether the head of a response has been sent.
     pub fn has_responded(&self) -> bool {
         self.has_responded
-    }
-
-    /// The number of fetches whose response has arrived.
-    #[doc(hidden)]
-    pub fn responses_received(&self) -> usize {
-        self.responses_received
     }
 
     /// Whether the procedure's web client has left.
@@ -320,7 +312,6 @@ impl<'a> Operations<'a> {
                 write::nil(&mut out, Protocol::Resp3);
             }
             Ok(Done::Fetched(response, memory, is_batched, length)) => {
-                self.responses_received += 1;
                 write::bulk(&mut out, fetch::describe(&response).as_bytes());
                 self.fetches
                     .entry(id)

@@ -43,6 +43,8 @@ pub struct Log {
     pub dropped: usize,
     /// What may differ between the steps of the two versions that share the log under a guard.
     pub additions: Option<Arc<Additions>>,
+    /// Whether all versions that share the log have called `usage.keep-caches`.
+    pub keeps_caches: bool,
 }
 
 /// What a procedure has asked for in one round, and what it was resumed with.

@@ -38,15 +38,15 @@ pub(crate) struct App {
     exports: Option<AppExportIndices>,
     pub(crate) workflows: Option<WorkflowsExportIndices>,
     pub(crate) text: Option<TextExportIndices>,
-    advances_clock: bool,
+    keeps_caches: bool,
     can_block: bool,
 }
 
 impl Guest {
-    /// Whether the clock of a procedure advances when one of its operations ends.
+    /// Whether it has called `usage.keep-caches`.
     #[doc(hidden)]
-    pub fn advances_clock(&self) -> bool {
-        self.app().advances_clock
+    pub fn keeps_caches(&self) -> bool {
+        self.app().keeps_caches
     }
 }
 
@@ -92,6 +92,7 @@ impl App {
             });
             let declarations = store.data_mut().collected.declarations.take();
             let reports_usage = store.data().reports_usage;
+            app.keeps_caches = store.data().keeps_caches;
             let (manifest, workflows, types) = described.map_err(|error| {
                 let stderr = store.into_data().into_stderr();
                 LoadError::Describe(GuestError::from_wasmtime(&error, stderr))
@@ -103,9 +104,8 @@ impl App {
             });
             app.manifest = converted.map_err(LoadError::Invalid)?;
             app.manifest.reports_usage = reports_usage;
-            let declarations = declarations.unwrap_or_default();
-            app.advances_clock = declarations.iter().any(|(_, one)| one.advances_clock);
-            app.manifest.uploads = (declarations.into_iter())
+            let declarations = declarations.into_iter().flatten();
+            app.manifest.uploads = declarations
                 .filter_map(|(name, one)| Some((name, one.upload?)))
                 .collect();
             let component = pre.component().component_type();
@@ -178,7 +178,6 @@ pub struct ProcedureInstance {
     exports: AppExport,
     text: Option<TextExport>,
     reply_limits: ReplyLimits,
-    advances_clock: bool,
 }
 
 impl ProcedureInstance {
@@ -202,7 +201,6 @@ impl ProcedureInstance {
             text,
             store,
             reply_limits: guest.reply_limits(),
-            advances_clock: guest.advances_clock(),
         })
     }
 
@@ -255,8 +253,7 @@ impl ProcedureInstance {
         cursor: &mut Cursor,
         is_quiet: bool,
     ) -> Result<Progress, GuestError> {
-        let now_ms = cursor.now_ms().filter(|_| self.advances_clock);
-        self.begin_round(cursor.random(), now_ms, is_quiet);
+        self.begin_round(cursor.random(), cursor.now_ms(), is_quiet);
         let exports = self.text.as_ref().filter(|_| !cursor.is_concurrent());
         let step = match exports.and_then(|exports| Some((exports, text::results(results)?))) {
             Some((exports, results)) => {

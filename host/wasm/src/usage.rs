@@ -110,6 +110,10 @@ impl Host for Scratch {
         self.reports_usage = true;
     }
 
+    fn keep_caches(&mut self) {
+        self.keeps_caches = true;
+    }
+
     fn note_context(&mut self) {
         note(Usage::VOLATILE);
     }
@@ -133,6 +137,8 @@ impl Host for Scratch {
 /// A command has no request.
 impl Host for VnodeState {
     fn declare(&mut self) {}
+
+    fn keep_caches(&mut self) {}
 
     fn note_context(&mut self) {
         note(Usage::VOLATILE);

@@ -50,8 +50,7 @@ def application() -> app.App:
 class App(exports.App):
     def describe_app(self) -> wit.Manifest:
         usage.declare()
-        if "fetch" in FEATURES:
-            operations.declare("", json.dumps({"advances_clock": True}))
+        usage.keep_caches()
         guest = application()
         named = [one.signature for one in guest.procedures.values()]
         handlers = [

@@ -162,8 +162,10 @@ class _Loop(asyncio.AbstractEventLoop):
         # By their ids, with their sleeps if those have begun.
         self._timers: dict[int, tuple[asyncio.TimerHandle, Operation | None]] = {}
         self._tasks: dict[_Task[Any], None] = {}
-        # Those that the guest's own code has created, while they run or once they have failed.
+        # Those that the guest's own code has created, while they run.
         self._created: dict[_Task[Any], None] = {}
+        # Those of them whose exception nothing has retrieved so far.
+        self._failed: list[_Task[Any]] = []
         self._numbers = count()
         self._is_closed = False
 
@@ -213,7 +215,7 @@ class _Loop(asyncio.AbstractEventLoop):
         waiting = [task for task in self._created if not task.done()]
         if waiting and self._procedure.goes_on_after(main.result):
             return True
-        for task in self._created:
+        for task in (*self._failed, *self._created):
             if task.done() and task._log_traceback and (error := task.exception()):
                 log_unhandled(error)
         if waiting and not main.cancelled() and main.exception() is None:
@@ -254,8 +256,9 @@ class _Loop(asyncio.AbstractEventLoop):
 
     def _forget(self, task: _Task[Any]) -> None:
         del self._tasks[task]
-        if not task._log_traceback:
-            self._created.pop(task, None)
+        if task in self._created:
+            del self._created[task]
+            self._failed = [one for one in (*self._failed, task) if one._log_traceback]
         # A task that was cancelled before its start has not touched its coroutine.
         self._drop(task)
 
@@ -298,6 +301,7 @@ class _Loop(asyncio.AbstractEventLoop):
             without_host(task._outer.close)
         self._tasks.clear()
         self._created.clear()
+        self._failed.clear()
         self._ready.handles.clear()
 
     def time(self) -> float:

@@ -70,8 +70,8 @@ export class Stalled extends Error {}
 /** How often a run looks whether another has settled a promise for it. */
 const POLL_MS = 5;
 
-/** The operations for which a run goes on after its outcome. */
-const WORK = /^(fetch|read|part|file-)/;
+/** Whether a run goes on for this operation after its outcome. */
+export const isWork = ({ name }: Action): boolean => /^(fetch|read|part|file-)/.test(name);
 
 /** A timer that a run has set. */
 export interface OwnTimer {
@@ -135,13 +135,13 @@ export class ProcedureRun<T> extends Task<T> {
   /** Adds an operation to the round, and returns its id. */
   operate(action: Action, data: Uint8Array, receive: Receive<Uint8Array>): number {
     this.added.operations.push({ id: ++this.lastId, action, data });
-    const isWork = WORK.test(action.name);
-    this.openWork += Number(isWork);
+    const counts = isWork(action);
+    this.openWork += Number(counts);
     this.isResponding ||= action.name === 'respond';
     const end = (result: Uint8Array) => {
       if (action.name === 'respond') this.isResponding = false;
-      if (isWork) this.openWork--;
-      if (isWork && fromBytes(result.subarray(0, 9)) === '-ABORTED ') this.cut();
+      if (counts) this.openWork--;
+      if (counts && fromBytes(result.subarray(0, 9)) === '-ABORTED ') this.cut();
       receive(result);
     };
     this.open.splice(this.open.length - this.added.calls.length, 0, end as Receive);
@@ -233,12 +233,14 @@ export class ProcedureRun<T> extends Task<T> {
     if (this.jobs.borrowed > 0 || this.open.length === 0) this.poll();
     if (this.open.length > 0) return this.added;
     const why = "a procedure can await only the SDK's calls, and nothing will settle this promise";
-    return this.finish({ thrown: new Stalled(why) });
+    return this.finish(outcome ?? { thrown: new Stalled(why) });
   }
 
-  /** Only a run that has begun an operation can go on after its answer. */
+  /** A run that has only called commands does not go on after its answer. */
   private hasWork(): boolean {
-    if (this.lastId === 0 || this.isResponding || !this.onAnswer) return false;
+    if (this.isResponding || !this.onAnswer) return false;
+    if (this.jobs.awaitsAnotherTask) return true;
+    if (this.lastId === 0) return false;
     return this.openWork + this.openCalls > 0 || [...(this.timers ?? [])].some((t) => t.isWork);
   }
 

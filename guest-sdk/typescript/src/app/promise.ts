@@ -25,6 +25,12 @@ export class Jobs {
   adoptsJobs = false;
   /** The promises that have failed without a handler. */
   unhandled: Set<Progress> | undefined;
+
+  /** Whether it waits for a promise that a running task may yet settle. */
+  get awaitsAnotherTask(): boolean {
+    const isRunning = (one: Jobs) => one !== TOP_LEVEL && !one.hasFinished && !one.wasCut;
+    return this.borrowed > 0 && [...this.lenders!].some(isRunning);
+  }
 }
 
 const NativePromise = Promise;

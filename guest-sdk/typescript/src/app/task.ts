@@ -1,7 +1,7 @@
 // Runs the async code of a procedure or a workflow until it waits only for the host.
 
 import type { Binary } from '../binary.ts';
-import { CommandError, unwrapped } from '../error.ts';
+import { CommandError, OperationError, unwrapped } from '../error.ts';
 import { enter, running, type Host } from '../host.ts';
 import * as log from '../log.ts';
 import { track, warnOfUnused, type UnusedCalls } from '../unused.ts';
@@ -71,7 +71,7 @@ export abstract class Task<T> {
     this.outcome ??= { thrown: unwrapped(thrown) };
   }
 
-  /** Logs the rejections that nothing has handled. An abort is no news to the task's author. */
+  /** Logs the rejections that nothing has handled. An abort matters only if work is lost. */
   protected reportUnhandled(): void {
     const { unhandled } = this.jobs;
     if (!unhandled) return;
@@ -79,7 +79,8 @@ export abstract class Task<T> {
     unhandled.delete(this.result!);
     for (const { value } of unhandled) {
       const thrown = unwrapped(value);
-      if (thrown instanceof CommandError && thrown.code === 'ABORTED') continue;
+      const isAbort = thrown instanceof CommandError && thrown.code === 'ABORTED';
+      if (isAbort && !(value instanceof OperationError && value.isOfWork)) continue;
       this.advance(() => reporter.report('unhandled rejection:', thrown));
     }
   }

@@ -44,7 +44,7 @@ function begin({ id, action: { name, ...options }, data }: Begun): void {
 
 function manifestOf(app: Application, built: Program['files']) {
   hostUsage.declare();
-  if (hasOperations) operations.declare('', JSON.stringify({ advances_clock: true }));
+  hostUsage.keepCaches();
   const routes = [...app.routes.values()];
   for (const { signature, upload } of routes) {
     if (upload) operations.declare(signature.name, JSON.stringify({ upload }));

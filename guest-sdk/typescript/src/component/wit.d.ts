@@ -129,6 +129,7 @@ declare module 'vnode:host/request@0.1.0' {
 declare module 'vnode:host/usage@0.1.0' {
   const usage: {
     declare(): void;
+    keepCaches(): void;
     noteContext(): void;
     noteHeader(name: string): void;
     noteHeaders(): void;

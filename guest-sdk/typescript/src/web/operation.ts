@@ -1,6 +1,6 @@
 // An operation of the running procedure; see `wit/operations.wit`.
 
-import { ProcedureRun, type Action } from '../app/procedure-run.ts';
+import { isWork, ProcedureRun, type Action } from '../app/procedure-run.ts';
 import { toError } from '../app/results.ts';
 import { activeTask, needsProcedure } from '../app/task.ts';
 import { fromBytes } from '../binary.ts';
@@ -33,7 +33,7 @@ export function begin(action: Action, data = NO_BYTES): Operation {
   const result = new Promise<Uint8Array>((resolve, reject) => {
     id = run.operate(action, data, (resp) => {
       const kind = String.fromCharCode(resp[0]!);
-      if (kind === '-') reject(new OperationError(toError(fromBytes(resp))));
+      if (kind === '-') reject(new OperationError(toError(fromBytes(resp)), isWork(action)));
       else resolve(resp.slice(kind === '$' ? resp.indexOf(0x0a) + 1 : 1, -2));
     });
   });

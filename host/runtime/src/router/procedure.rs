@@ -296,6 +296,8 @@ async fn run_timed(
         rounds: Vec::new(),
         dropped: 0,
         additions: candidate.as_ref().and_then(Candidate::additions),
+        keeps_caches: version.guest.keeps_caches()
+            && candidate.as_ref().is_none_or(Candidate::keeps_caches),
     };
     // A procedure is never probed, because it may have written before it is cut short.
     let mut permit = version.runaways.admit(number, || ending::digest_of(&log));
@@ -323,6 +325,7 @@ async fn run_timed(
         candidate: candidate.map(|candidate| (stepper(candidate.execution()), candidate)),
         diverged: None,
         early,
+        rewound: None,
         has_ended: false,
     };
     let ending = procedure.drive(&mut timed, invoke.exchange).await;

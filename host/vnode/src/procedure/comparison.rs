@@ -93,6 +93,11 @@ impl Candidate {
         execution
     }
 
+    /// Whether the new version has called `usage.keep-caches`.
+    pub fn keeps_caches(&self) -> bool {
+        self.new.guest.keeps_caches()
+    }
+
     /// The new version's additions, if it has any.
     pub fn additions(&self) -> Option<Arc<Additions>> {
         (self.guard.has_additions()).then(|| Arc::clone(self.guard.additions()))

@@ -39,13 +39,15 @@ impl Course {
         is_quiet: bool,
     ) -> Result<Option<Progress>, GuestError> {
         let cursor = &mut self.cursor;
+        if log.keeps_caches {
+            cursor.keep_stream();
+        }
         if let Some(resync) = &mut self.resync {
             resync.catch_up(log);
             let Some(next) = resync.next_results(cursor.is_concurrent()) else {
                 return resync.take_requests().map(Some);
             };
             cursor.advance_clock(next.now_ms);
-            cursor.draw_from(next.random_stream);
             let cue = Cue::Resume(&next.results);
             let turn = turn_of(log, cue, budget, is_quiet || next.is_replayed);
             let progress = instance.run(turn, cursor)?;

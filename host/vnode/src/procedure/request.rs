@@ -12,6 +12,8 @@ pub(super) const REFERENCES: [&str; 4] = ["body", "from", "to", "id"];
 pub(super) struct Request {
     /// Equal requests have the same result. `None` if the request is always made again.
     pub(super) identity: Option<Identity>,
+    /// The headers of an unsafe fetch, of which `identity` lacks some values.
+    pub(super) headers: Option<Json>,
     /// What it reads or changes.
     pub(super) target: Target,
     pub(super) effect: Effect,
@@ -30,7 +32,7 @@ pub(super) enum Target {
     Entities,
     /// A command of the host or of another service.
     Command(Option<String>, String),
-    /// A method, and a URL without its query.
+    /// An origin, and a method with a path.
     Endpoint(String, String),
     Body(u64),
     Files,
@@ -57,6 +59,7 @@ impl Request {
         };
         Request {
             identity: Some(Identity::Call(call.clone())),
+            headers: None,
             target,
             effect,
         }
@@ -65,37 +68,59 @@ impl Request {
     /// `options` are those of the operation, with the host's ids.
     pub(super) fn of_operation(operation: &Operation, mut options: Map<String, Json>) -> Request {
         let text = |name| options.get(name).and_then(Json::as_str).unwrap_or_default();
-        let body = REFERENCES
-            .iter()
-            .find_map(|name| options.get(*name)?.as_u64());
+        let body = (REFERENCES.iter()).find_map(|name| options.get(*name)?.as_u64());
         let (name, mut data) = (operation.name.as_str(), operation.data.as_slice());
-        let target = match (name, text("method")) {
-            ("fetch", "GET" | "HEAD" | "OPTIONS") | ("abort", _) => Target::Nothing,
-            ("fetch", method) => {
-                let url = text("url").split('?').next().unwrap_or_default();
-                let endpoint = Target::Endpoint(method.into(), url.into());
-                // They may hold a cached access token, or the times of earlier requests.
-                options.remove("headers");
-                endpoint
+        let mut headers = None;
+        let (target, effect) = match (name, text("method")) {
+            ("fetch", method @ ("GET" | "HEAD" | "OPTIONS")) => {
+                (endpoint(method, text("url")), Effect::None)
             }
-            ("file-put" | "file-delete", _) => Target::Files,
+            ("fetch", method) => {
+                let target = endpoint(method, text("url"));
+                headers = options.get("headers").cloned();
+                options.entry("headers").and_modify(remove_cached_values);
+                (target, Effect::Possible)
+            }
+            ("file-put" | "file-delete", _) => (Target::Files, Effect::Write),
+            ("file-info" | "file-open", _) => (Target::Files, Effect::None),
             // The caller has got the first answer, whatever a replay makes of it.
             (ANSWER, _) => {
                 (options, data) = Default::default();
-                Target::Nothing
+                (Target::Nothing, Effect::None)
             }
-            _ => body.map_or(Target::Nothing, Target::Body),
+            _ => match body.filter(|_| name != "abort") {
+                Some(body) => (Target::Body(body), Effect::Possible),
+                None => (Target::Nothing, Effect::None),
+            },
         };
         let identity = || Identity::Operation(name.into(), options, data.into());
         Request {
             identity: (name != "abort").then(identity),
-            effect: match target {
-                Target::Nothing => Effect::None,
-                Target::Files => Effect::Write,
-                _ => Effect::Possible,
-            },
+            headers,
             target,
+            effect,
         }
+    }
+
+    /// Whether it may change something outside the procedure.
+    pub(super) fn is_write(&self) -> bool {
+        matches!(self.effect, Effect::Possible | Effect::Write)
+            && !matches!(self.target, Target::Body(_))
+    }
+
+    /// Whether the other request is a read whose result this one may change in any way.
+    pub(super) fn may_outdate(&self, other: &Request) -> bool {
+        let is_read = other.effect == Effect::None && other.target != Target::Nothing;
+        self.outdates(other) || (self.is_write() && is_read)
+    }
+
+    /// Whether the other request reads what this one is meant to change or to check.
+    pub(super) fn outdates(&self, other: &Request) -> bool {
+        other.effect == Effect::None
+            && match (&self.target, &other.target) {
+                (Target::Endpoint(origin, _), Target::Endpoint(others, _)) => origin == others,
+                (ours, theirs) => ours == theirs,
+            }
     }
 
     /// Names the request without its arguments, which may be secret.
@@ -106,6 +131,27 @@ impl Request {
             Some(Identity::Operation(name, ..)) => name,
             _ => "a call",
         }
+    }
+}
+
+/// Leaves out the query, and the segments with a digit, which may be ids.
+fn endpoint(method: &str, url: &str) -> Target {
+    let mut segments = url.split('?').next().unwrap_or_default().split('/');
+    let origin = segments.by_ref().take(3).collect();
+    let names = segments.filter(|one| !one.contains(|c: char| c.is_ascii_digit()));
+    Target::Endpoint(origin, Vec::from_iter(names.chain([method])).join("/"))
+}
+
+/// Removes what libraries fill in from their caches: a bearer token, and reports on earlier
+/// requests.
+fn remove_cached_values(headers: &mut Json) {
+    let is_cached = |header: &Json| {
+        let text = |at| header.get(at).and_then(Json::as_str).unwrap_or_default();
+        let name = text(0).to_ascii_lowercase();
+        name.ends_with("-telemetry") || (name == "authorization" && text(1).starts_with("Bearer "))
+    };
+    if let Json::Array(headers) = headers {
+        headers.retain(|header| !is_cached(header));
     }
 }
 

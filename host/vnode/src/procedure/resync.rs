@@ -11,11 +11,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
+use std::sync::Arc;
 
 use serde_json::{Map, Value as Json};
 use vnode_protocol::descriptor::Descriptor;
-use vnode_wasm::GuestError;
 use vnode_wasm::app::{ANSWER, Operation, Progress, Step};
+use vnode_wasm::{GuestError, GuestLog};
 
 use super::request::{Effect, REFERENCES, Request, Target};
 use super::{Log, Round};
@@ -45,8 +46,6 @@ pub(super) struct Results {
     /// One for each of its open entries, which is empty if that has not ended.
     pub(super) results: Vec<Vec<u8>>,
     pub(super) now_ms: Option<u64>,
-    /// The round whose random numbers the first run has drawn after these results.
-    pub(super) random_stream: usize,
     /// Whether the first run has got past these results, and so has written its log lines.
     pub(super) is_replayed: bool,
 }
@@ -54,6 +53,7 @@ pub(super) struct Results {
 #[derive(Default)]
 pub(super) struct Resync {
     procedure: String,
+    guest_log: Arc<GuestLog>,
     unmatched: VecDeque<Unmatched>,
     /// The results that the guest has not got.
     ended: BTreeMap<Entry, Ended>,
@@ -70,21 +70,20 @@ pub(super) struct Resync {
     added: Round,
     /// Whether the replay has added a read since its last transaction.
     has_added_read: bool,
+    /// The round of the earliest read that it has matched since then.
+    first_matched_read: Option<usize>,
     /// The number of rounds that the log had at the first difference, and that were read since.
     logged_rounds: usize,
     rounds: usize,
-    /// The round from which the first run has stayed in one stream of random numbers.
-    first_concurrent: usize,
 }
 
 impl Resync {
     /// Takes a whole log, which the replay has followed up to the round at `position`.
     pub(super) fn new(log: &Log, position: usize, descriptor: &Descriptor) -> Resync {
-        let concurrent = log.rounds.iter().position(|one| !one.operations.is_empty());
         let mut resync = Resync {
             procedure: log.name.clone(),
             logged_rounds: log.rounds.len(),
-            first_concurrent: concurrent.unwrap_or(log.rounds.len()),
+            guest_log: Arc::clone(&log.context.log),
             ..Resync::default()
         };
         for (number, round) in log.rounds.iter().enumerate() {
@@ -180,16 +179,11 @@ impl Resync {
             results.push(ended.result);
             false
         });
-        // A write that the replay has yet to repeat may contain the time or a random number.
-        let is_logged = round < self.logged_rounds;
-        let is_ahead = !is_logged && self.unmatched_write().is_some();
+        // An earlier write that the replay has yet to repeat may contain the time.
+        let is_earlier = |one: &Unmatched| one.request.is_write() && one.round <= round;
         Some(Results {
             results,
-            now_ms: now_ms.filter(|_| !is_ahead),
-            random_stream: match is_logged {
-                true => self.first_concurrent.min(round + 1),
-                false => 0,
-            },
+            now_ms: now_ms.filter(|_| !self.unmatched.iter().any(is_earlier)),
             is_replayed: round + 1 < self.logged_rounds,
         })
     }
@@ -201,7 +195,9 @@ impl Resync {
         descriptor: &Descriptor,
     ) -> Result<Option<Progress>, GuestError> {
         let Step::Waiting(calls) = progress.step else {
-            return self.check_writes().map(|()| Some(progress));
+            self.check_writes()?;
+            self.warn_of_aborted();
+            return Ok(Some(progress));
         };
         for operation in progress.operations {
             self.accept_operation(operation)?;
@@ -258,33 +254,48 @@ impl Resync {
 
     /// The logged entry that a request repeats. Fails if the request takes the place of another.
     fn find(&mut self, request: Request) -> Result<Option<Entry>, GuestError> {
-        let may_match = !(request.effect == Effect::Check && self.has_added_read);
-        let is_same = |one: &Unmatched| may_match && one.request.identity == request.identity;
-        let position = self.unmatched.iter().position(is_same);
-        let matched = position.and_then(|at| self.unmatched.remove(at));
+        let matched = self.take_match(&request);
+        let round = matched.as_ref().map(|one| one.round);
+        if request.effect != Effect::None {
+            if let Some(rival) = self.rival_of(&request).filter(|_| matched.is_none()) {
+                return Err(self.failure(rival, "changed"));
+            }
+            // A later read must see this write.
+            self.unmatched.retain(|one| match round {
+                Some(round) => one.round >= round || !request.may_outdate(&one.request),
+                None => !request.outdates(&one.request),
+            });
+        }
         if request.target == Target::Entities {
-            self.has_added_read =
-                request.effect == Effect::None && (self.has_added_read || matched.is_none());
+            let is_read = request.effect == Effect::None;
+            self.has_added_read = is_read && (self.has_added_read || matched.is_none());
+            let reads = self.first_matched_read.into_iter().chain(round);
+            self.first_matched_read = reads.min().filter(|_| is_read);
         }
-        if request.effect == Effect::None {
-            return Ok(matched.map(|one| one.entry));
-        }
-        let has_target = |one: &Unmatched| one.request.target == request.target;
-        let is_rival = |one: &&Unmatched| has_target(one) && one.request.effect != Effect::None;
-        if let Some(rival) = self
-            .unmatched
-            .iter()
-            .find(is_rival)
-            .filter(|_| matched.is_none())
-        {
-            return Err(self.failure(rival, "changed"));
-        }
-        // A later read must see this write.
-        let round = matched.as_ref().map_or(usize::MAX, |one| one.round);
-        (self.unmatched).retain(|one| {
-            !(has_target(one) && one.request.effect == Effect::None && one.round < round)
-        });
         Ok(matched.map(|one| one.entry))
+    }
+
+    fn take_match(&mut self, request: &Request) -> Option<Unmatched> {
+        if request.effect == Effect::Check && self.has_added_read {
+            return None;
+        }
+        let is_same = |one: &Unmatched| one.request.identity == request.identity;
+        let is_exact = |one: &Unmatched| is_same(one) && one.request.headers == request.headers;
+        let exact = self.unmatched.iter().position(is_exact);
+        let position = exact.or_else(|| self.unmatched.iter().position(is_same))?;
+        self.unmatched.remove(position)
+    }
+
+    /// A logged request whose place this one, which is no plain read, may be taking.
+    fn rival_of(&self, request: &Request) -> Option<&Unmatched> {
+        let rivals = self.unmatched.iter();
+        let mut rivals = rivals.filter(|one| one.request.target == request.target);
+        rivals.find(|one| match one.request.effect {
+            Effect::None => false,
+            // A transaction cannot cover a read from before a consistent read.
+            Effect::Check => self.first_matched_read.is_some_and(|read| read < one.round),
+            Effect::Possible | Effect::Write => true,
+        })
     }
 
     /// The round for the host, once the guest waits for nothing else.
@@ -300,13 +311,23 @@ impl Resync {
         })
     }
 
-    fn unmatched_write(&self) -> Option<&Unmatched> {
-        (self.unmatched.iter()).find(|one| one.request.effect == Effect::Write)
-    }
-
     /// Fails if an answer at this point would hide a write.
     fn check_writes(&self) -> Result<(), GuestError> {
-        (self.unmatched_write()).map_or(Ok(()), |write| Err(self.failure(write, "left out")))
+        let write = (self.unmatched.iter()).find(|one| one.request.effect == Effect::Write);
+        write.map_or(Ok(()), |write| Err(self.failure(write, "left out")))
+    }
+
+    /// The end of the procedure aborts a `POST` that is under way, and that the replay has not
+    /// made.
+    fn warn_of_aborted(&self) {
+        let is_open = |one: &Unmatched| self.open_in_host.contains(&one.entry);
+        if (self.unmatched.iter()).any(|one| one.request.is_write() && is_open(one)) {
+            let name = &self.procedure;
+            let what = format!(
+                "{name} was replayed without a request of its first run, which was aborted"
+            );
+            self.guest_log.line(None, tracing::Level::WARN, &what);
+        }
     }
 
     fn failure(&self, logged: &Unmatched, how: &str) -> GuestError {

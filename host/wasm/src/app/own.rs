@@ -32,7 +32,6 @@ pub(crate) enum Waits {
 /// The guest's end of the connection between the two threads.
 pub(crate) struct Link {
     pub(super) cursor: Cursor,
-    advances_clock: bool,
     /// The CPU time of the guest's thread at the start of the round.
     begun: Duration,
     reports: Sender<Report>,
@@ -160,7 +159,6 @@ fn spawn(
     let ((resume, resumptions), (report, reports)) = (channel(), channel());
     instance.store.data_mut().waits = Waits::Through(Box::new(Link {
         cursor,
-        advances_clock: instance.advances_clock,
         begun: Duration::ZERO,
         reports: report,
         resumptions,
@@ -230,10 +228,9 @@ impl Host for Scratch {
         let next = sent.and_then(|()| link.resumptions.recv().ok());
         let next = next.ok_or_else(|| Error::msg("the procedure was stopped"))?;
         (link.cursor, link.begun) = (next.cursor, budget::thread_cpu_time());
-        let now_ms = next.cursor.now_ms().filter(|_| link.advances_clock);
         budget::set_waiter(next.waiter);
         self.begin_call(next.budget);
-        self.prepare_round(next.cursor.random(), now_ms, next.is_quiet);
+        self.prepare_round(next.cursor.random(), next.cursor.now_ms(), next.is_quiet);
         Ok(Some(next.results))
     }
 }

@@ -98,7 +98,6 @@ pub struct Cursor {
     last_operation: u32,
     /// The last round's stream of random numbers, and its position in that.
     drawn: (u64, u64),
-    /// Whether only [`draw_from`](Self::draw_from) changes that stream.
     keeps_stream: bool,
     now_ms: Option<u64>,
 }
@@ -119,10 +118,9 @@ impl Cursor {
         self.now_ms = self.now_ms.max(now_ms);
     }
 
-    /// From now on, draws the random numbers of the round with this number. No stream is used
-    /// twice, so an earlier round leaves the procedure in its present stream.
-    pub fn draw_from(&mut self, round: usize) {
-        (self.drawn, self.keeps_stream) = (self.drawn.max((round as u64, 0)), true);
+    /// Keeps the procedure in its present stream of random numbers, whatever its round.
+    pub fn keep_stream(&mut self) {
+        self.keeps_stream = true;
     }
 
     pub(super) fn now_ms(self) -> Option<u64> {

@@ -29,13 +29,11 @@ impl Operation {
     }
 }
 
-/// The options of a procedure, or of all of them.
+/// The options of a procedure.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Declaration {
     pub(crate) upload: Option<u64>,
-    #[serde(default)]
-    pub(crate) advances_clock: bool,
 }
 
 /// What the running guest call has asked for. A list is `None` if the call may not add to it.

@@ -27,6 +27,8 @@ pub(crate) struct Scratch {
     pub(crate) collected: Collected,
     /// Whether the guest has called `usage.declare`.
     pub(crate) reports_usage: bool,
+    /// Whether it has called `usage.keep-caches`.
+    pub(crate) keeps_caches: bool,
     pub(crate) waits: Waits,
 }
 
@@ -42,6 +44,7 @@ impl Scratch {
             procedures: None,
             collected: Collected::default(),
             reports_usage: false,
+            keeps_caches: false,
             waits: Waits::default(),
         };
         let mut store = wasmtime::Store::new(engine.wasmtime(), state);

@@ -139,6 +139,12 @@ impl<'a> Calls<'a> {
         self.has_written.load(Relaxed)
     }
 
+    /// The time for the procedure's clock. With an idempotency key that stands still, because a
+    /// client's retry must repeat the writes that contain a time.
+    pub(super) fn time_of_results(&self) -> Option<u64> {
+        (!self.may_run_again).then(|| self.runtime.clock.now_ms())
+    }
+
     /// Notes that the procedure goes on after its answer, and so may still write.
     pub(super) fn note_unfinished(&self) {
         self.has_written.store(true, Relaxed);

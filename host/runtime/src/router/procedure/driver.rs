@@ -42,6 +42,8 @@ pub(super) struct Procedure<'a> {
     pub(super) diverged: Option<Candidate>,
     /// Takes its answer if it goes on after that. Without this, an answer ends the procedure.
     pub(super) early: Option<&'a EarlyAnswer>,
+    /// The operations of the round to which a conflict has taken it back. They have begun already.
+    pub(super) rewound: Option<Box<Round>>,
     /// Whether its result has been recorded.
     pub(super) has_ended: bool,
 }
@@ -134,10 +136,18 @@ impl Procedure<'_> {
                 let stepping = pin!(self.step(must_move));
                 timed.watch(stepping, |at| concurrency.ring(at)).await??
             };
+            let differs = |one: &mut Box<_>| !begins_the_same(&stepped, one, self.log.keeps_caches);
+            if let Some(round) = self.rewound.take_if(differs) {
+                // They stay in the log as open, where the replay finds those that it still needs.
+                Arc::make_mut(&mut self.log).rounds.push(*round);
+                event = self.rewind();
+                continue;
+            }
             if let Some(Err(answer)) = stepped.as_finished().map(next_round)
                 && !self.has_ended
             {
                 let Some(early) = self.early else {
+                    self.warn_of_dropped_work();
                     return Ok(answer);
                 };
                 self.calls.note_unfinished();
@@ -210,9 +220,10 @@ impl Procedure<'_> {
         if self.calls.query().is_some() {
             (round.operations.iter().try_for_each(check_operation)).map_err(Stop::Refused)?;
         }
+        let new_operations = round.operations.iter().filter(|_| self.rewound.is_none());
         let asked = Concurrent {
             now: timed.elapsed(),
-            operations: round.operations.iter().map(|one| one.id).collect(),
+            operations: new_operations.map(|one| one.id).collect(),
             calls: sizes.collect(),
             begins_reading: self.calls.note_reads(&round.calls),
             driver_bytes: self.calls.bytes(),
@@ -252,20 +263,24 @@ impl Procedure<'_> {
                 Event::Decided(bytes)
             }
             Sequel::Rewind(first) => {
-                self.serving.rewind();
-                self.candidate.iter_mut().for_each(|(one, _)| one.rewind());
                 let rounds = &mut Arc::make_mut(&mut self.log).rounds;
-                let first_read = rounds
-                    .drain((covers_from + first).min(rounds.len())..)
-                    .next();
-                rounds.extend(first_read.and_then(only_operations));
-                Event::Conflicted(Size {
-                    rounds: rounds.len(),
-                    calls: rounds.iter().map(|one| one.calls.len()).sum(),
-                    bytes: rounds.iter().map(size_of_round).sum(),
-                })
+                let position = rounds.len().min(covers_from + first);
+                self.rewound = rounds.drain(position..).next().and_then(only_operations);
+                self.rewind()
             }
         }
+    }
+
+    /// Makes the next step replay the log, which has changed.
+    fn rewind(&mut self) -> Event {
+        self.serving.rewind();
+        self.candidate.iter_mut().for_each(|(one, _)| one.rewind());
+        let rounds = &self.log.rounds;
+        Event::Conflicted(Size {
+            rounds: rounds.len(),
+            calls: rounds.iter().map(|one| one.calls.len()).sum(),
+            bytes: rounds.iter().map(size_of_round).sum(),
+        })
     }
 
     /// Begins the operations and calls of a round, and waits until any open one has ended.
@@ -288,7 +303,10 @@ impl Procedure<'_> {
             }
             Box::new(Pending::new(operations, calls, concurrency.slots))
         });
-        pending.begin(round, begin);
+        if self.rewound.take().is_none() {
+            (round.operations.iter()).for_each(|one| pending.operations.begin(one));
+        }
+        pending.begin_calls(round, begin);
         let is_full = self.is_log_full(&timed.engine, pending);
         if is_full {
             self.promote_candidate();
@@ -300,7 +318,6 @@ impl Procedure<'_> {
             (*round, self.candidate) = (Round::default(), None);
         }
         self.reserve_memory(&timed.engine)?;
-        let responses = pending.operations.responses_received();
         let ended = loop {
             let ended = poll_fn(|context| pending.poll_ended(context, !begin.has_results));
             // The alarm comes first, because there may always be something that has ended.
@@ -311,11 +328,8 @@ impl Procedure<'_> {
             }
             pending.ring(timed)?;
         };
-        let candidate = self.candidate.iter().map(|(stepper, _)| stepper);
-        if (candidate.chain([&self.serving])).any(|one| one.version().guest.advances_clock()) {
-            let has_fetched = pending.operations.responses_received() > responses;
-            let time = pin!(self.calls.time_of_results(has_fetched));
-            round.now_ms = timed.watch(time, |at| pending.ring(at)).await?;
+        if self.log.keeps_caches {
+            round.now_ms = self.calls.time_of_results();
         }
         Ok(Event::Ended(ended))
     }
@@ -359,15 +373,26 @@ fn next_round(Progress { operations, step }: Progress) -> Result<Round, Outcome>
     }
 }
 
-/// What a conflict leaves of the round with a transaction's first read. Its operations cannot
-/// begin again, so they stay in the log as open, where the replay finds them.
-fn only_operations(round: Round) -> Option<Round> {
+/// A round without its calls, in which nothing has ended. `None` if it has no operations.
+fn only_operations(round: Round) -> Option<Box<Round>> {
     let open = round.results.len().saturating_sub(round.calls.len());
-    (!round.operations.is_empty()).then(|| Round {
-        operations: round.operations,
-        results: vec![Vec::new(); open],
-        ..Round::default()
+    (!round.operations.is_empty()).then(|| {
+        Box::new(Round {
+            operations: round.operations,
+            results: vec![Vec::new(); open],
+            ..Round::default()
+        })
     })
+}
+
+/// Whether a step begins the operations of a round again. A guest with caches may begin another
+/// fetch in the same place. For others, a request may differ as two orders of a hash map do.
+fn begins_the_same(step: &Progress, round: &Round, keeps_caches: bool) -> bool {
+    let (ours, theirs) = (&step.operations, &round.operations);
+    let is_same = |(one, other): (&Operation, &Operation)| {
+        one.id == other.id && one.name == other.name && (!keeps_caches || one == other)
+    };
+    ours.len() == theirs.len() && ours.iter().zip(theirs).all(is_same)
 }
 
 fn size_of_input(input: &Input) -> usize {

@@ -202,6 +202,13 @@ impl Procedure<'_> {
         Failure::refused(Code::Cancelled, limit.to_string())
     }
 
+    /// Reports that the procedure has wanted to go on after its answer, and may not.
+    pub(super) fn warn_of_dropped_work(&self) {
+        if self.calls.query().is_none() {
+            self.warn("has ended with work that nothing awaits, which was dropped; await it");
+        }
+    }
+
     /// Any client can leave, so that is no failure for the status. A workflow reports its own
     /// steps.
     fn abandoned(&self) -> Failure {

@@ -28,13 +28,13 @@ impl EarlyAnswer {
     }
 }
 
-/// Whether the call is of a procedure that can go on after its answer. A live query only reads, so
-/// it never does.
+/// Whether the call is of a procedure that can go on after its answer. A live query only reads. The
+/// work of a workflow's step would mix with its next attempt, or with a step that undoes it.
 pub(super) fn is_possible(runtime: &Runtime, invoke: &Invoke) -> bool {
     let table = runtime.registry.command_table();
     let version = table.procedure_version(invoke.target);
     version.is_some_and(|one| one.guest.manifest().has_operations)
-        && !matches!(invoke.liveness, Liveness::Query(_))
+        && matches!(invoke.liveness, Liveness::None | Liveness::Watched)
 }
 
 /// Runs a procedure until it has answered.

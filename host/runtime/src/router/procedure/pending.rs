@@ -36,8 +36,7 @@ impl<'a> Pending<'a> {
         }
     }
 
-    pub(super) fn begin(&mut self, round: &Round, begin: Begin) {
-        (round.operations.iter()).for_each(|one| self.operations.begin(one));
+    pub(super) fn begin_calls(&mut self, round: &Round, begin: Begin) {
         if begin.releases {
             self.calls.release_entities();
         }

@@ -48,7 +48,11 @@ fn requests(all: &[&str]) -> Round {
         };
         let number = || words[2].parse::<u32>().unwrap();
         let options = match words[1] {
-            "fetch" => json!({"method": words[2], "url": words[3], "headers": words.get(4)}),
+            "fetch" => {
+                let header = ["authorization".into(), words[4..].join(" ")];
+                let url = format!("http://shop{}", words[3]);
+                json!({"method": words[2], "url": url, "headers": [header]})
+            }
             "read" => json!({"body": number(), "all": words.get(3).is_some()}),
             "abort" => json!({"id": number()}),
             "sleep" => json!({"ms": number()}),
@@ -103,6 +107,7 @@ impl Replay {
             rounds: rounds.collect(),
             dropped: 0,
             additions: None,
+            keeps_caches: true,
         };
         let resync = Resync::new(&log, 0, &descriptor());
         Replay { log, resync }
@@ -148,7 +153,7 @@ impl Replay {
 #[test]
 fn a_replay_fetches_what_its_instance_lacks_and_repeats_no_write() {
     let mut replay = Replay::of(&[
-        (&["1 fetch POST /pay token-a"], &["head"]),
+        (&["1 fetch POST /pay Bearer a"], &["head"]),
         (&["2 read 1 all"], &["paid"]),
         (&["PUT order"], &["stored"]),
     ]);
@@ -160,7 +165,7 @@ fn a_replay_fetches_what_its_instance_lacks_and_repeats_no_write() {
     // The logged write may contain the time.
     assert_eq!(head.unwrap().now_ms, None);
     replay.adds(&["2 read 1 all"], &["4 read 3 all"], &["token-b"]);
-    replay.repeats(&["3 fetch POST /pay token-b"], &["head"]);
+    replay.repeats(&["3 fetch POST /pay Bearer b"], &["head"]);
     let paid = replay.repeats(&["4 read 3 all"], &["paid"]);
     assert_eq!((paid.now_ms, paid.is_replayed), (Some(1), true));
     assert!(!replay.repeats(&["PUT order"], &["stored"]).is_replayed);
@@ -219,14 +224,11 @@ fn a_cleared_timer_is_set_again() {
 }
 
 #[test]
-fn a_guest_without_operations_gets_all_results_at_once_with_the_logged_random_numbers() {
+fn a_guest_without_operations_gets_all_results_at_once() {
     let mut replay = Replay::of(&[(&["GET a"], &["one"]), (&["GET b"], &["two"])]);
     replay.try_step(waiting(&["GET b", "GET a"])).unwrap();
     let next = replay.resync.next_results(false).unwrap();
-    assert_eq!(
-        (next.results, next.random_stream),
-        (bytes(&["two", "one"]), 2)
-    );
+    assert_eq!(next.results, bytes(&["two", "one"]));
     replay.try_step(waiting(&["GET c"])).unwrap();
     assert!(replay.resync.next_results(false).is_none());
 }
@@ -237,10 +239,10 @@ fn a_replay_that_changes_a_write_fails() {
         ("PUT a", "PUT b"),
         ("PUT a", "ATOMIC 1 PUT a"),
         ("ATOMIC 1 PUT a", "ATOMIC 1 PUT b"),
-        // The transaction could not cover a read from before the consistent read.
-        ("ATOMIC", "ATOMIC 1 PUT a"),
         ("JOB.START a", "JOB.START b"),
         ("1 fetch POST /pay?n=1", "1 fetch POST /pay?n=2"),
+        ("1 fetch PUT /items/1", "1 fetch PUT /items/2"),
+        ("1 fetch POST /token Basic a", "1 fetch POST /token Basic b"),
         ("1 read 0", "1 read 0 all"),
     ] {
         let error = Replay::of(&[(&[logged], &["done"])]).try_step(waiting(&[replayed]));
@@ -264,6 +266,30 @@ fn a_read_after_a_write_never_gets_a_result_from_before_it() {
     let mut replay = Replay::of(&[(&["GET a"], &["old"]), (&["PUT a"], &["done"])]);
     replay.repeats(&["PUT a"], &["done"]);
     replay.adds(&["GET a"], &["GET a"], &["new"]);
+
+    let mut replay = Replay::of(&[
+        (&["1 fetch GET /balance"], &["old"]),
+        (&["2 fetch POST /pay"], &["done"]),
+        (&["3 fetch GET /balance"], &["new"]),
+    ]);
+    replay.repeats(&["1 fetch POST /pay"], &["done"]);
+    replay.repeats(&["2 fetch GET /balance"], &["new"]);
+}
+
+#[test]
+fn a_request_with_the_same_token_is_preferred() {
+    let both = ["1 fetch POST /me Bearer a", "2 fetch POST /me Bearer b"];
+    let mut replay = Replay::of(&[(&both, &["ada", "bob"])]);
+    replay.repeats(&["1 fetch POST /me Bearer b"], &["bob"]);
+}
+
+#[test]
+fn a_replay_may_skip_a_consistent_read_but_not_write_on_its_results() {
+    let replay = || Replay::of(&[(&["GET a"], &["one"]), (&["ATOMIC"], &["checked"])]);
+    replay().adds(&["ATOMIC 1 PUT b"], &["ATOMIC 1 PUT b"], &["done"]);
+    let mut replay = replay();
+    replay.repeats(&["GET a"], &["one"]);
+    assert!(replay.try_step(waiting(&["ATOMIC 1 PUT a"])).is_err());
 }
 
 #[test]

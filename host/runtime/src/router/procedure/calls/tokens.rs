@@ -39,18 +39,6 @@ impl Calls<'_> {
         Ok(first.trim_matches(['+', '\r', '\n']).to_owned())
     }
 
-    /// The time at which results have arrived, or `None` if the procedure's clock must stand still.
-    /// A client's retry must repeat writes that contain the time. It then costs a commit, so it
-    /// advances only if the procedure `has_fetched`.
-    pub(crate) async fn time_of_results(&self, has_fetched: bool) -> Option<u64> {
-        let now_ms = self.runtime.clock.now_ms();
-        if !self.may_run_again {
-            return Some(now_ms);
-        }
-        let once = has_fetched.then(|| self.token_for([b"", b"clock", b""]))?;
-        self.first_of(once.ok()?, now_ms).await.ok()?.parse().ok()
-    }
-
     /// Stamps a token with the present time, since its account may be younger than the procedure.
     /// A client's retry gets the same stamp, and therefore the same token.
     async fn stamp(&self, subject: &str, once: Token) -> Result<Option<Stamp>, Failure> {
