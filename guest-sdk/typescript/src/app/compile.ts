@@ -11,11 +11,37 @@ function isOfOwnZod(schema: object): schema is $ZodType {
   return JSON.stringify(other) === JSON.stringify(version);
 }
 
+/**
+ * The lines of Zod's code that call the engine's functions, which costs more than all its other
+ * checks, with lines that mean the same. A line that Zod words otherwise simply stays.
+ */
+const CHEAPER: [RegExp, string][] = [
+  [/^if \(!Number\.isSafeInteger\((v\d+)\)\) return INVALID;$/gm, 'if (($1 | 0) !== $1) $&'],
+  [
+    /^if \(typeof (v\d+) !== "number" \|\| !Number\.isFinite\(\1\)\) return INVALID;$/gm,
+    'if (typeof $1 !== "number" || $1 - $1 !== 0) return INVALID;',
+  ],
+];
+
+/** Zod offers no hook for its code, but passes that to the global `Function`. */
+function compileCheaply(schema: $ZodType): (input: unknown) => unknown {
+  const { Function } = globalThis;
+  const cheaper = (code: string) => CHEAPER.reduce((all, one) => all.replace(...one), code);
+  globalThis.Function = new Proxy(Function, {
+    construct: (_, args: string[]) => new Function(...args.slice(0, -1), cheaper(args.at(-1)!)),
+  });
+  try {
+    return compileFn(schema);
+  } finally {
+    globalThis.Function = Function;
+  }
+}
+
 /** Does nothing for another library's schema, or one that Zod cannot compile. */
 export function compile(schema: Schema): void {
   if (parsers.has(schema) || !isOfOwnZod(schema) || (INVALID as symbol) !== REJECTED) return;
   try {
-    parsers.set(schema, compileFn(schema));
+    parsers.set(schema, compileCheaply(schema));
   } catch {
     // It is recursive or async, for example.
   }

@@ -112,8 +112,11 @@ function define<C extends Commands>(naming: Naming, commands: C, example: string
     const spec = specOf(signature, command, example, locate);
     return { prefix, isSingle: example === prefix, method, signature, spec };
   });
-  const stub = (key: string) =>
-    ({ __proto__: methods, [KEY]: fromText(key) }) as unknown as Stub<C>;
+  const encoded = fromText(prefix);
+  const stub = (id: string | number) => {
+    const key = encoded + (typeof id === 'number' ? id : fromText(`${id}`));
+    return { __proto__: methods, [KEY]: key } as unknown as Stub<C>;
+  };
   return { stub, type: { [COMMANDS]: declared } satisfies EntityType };
 }
 
@@ -130,7 +133,7 @@ export function entity<C extends Commands>(
   const { stub, type } = define(naming, commands, `${prefix}ID`, (key) =>
     key.startsWith(prefix) ? { key, id: key.slice(prefix.length) } : undefined,
   );
-  return Object.assign((id: string | number) => stub(prefix + id), type);
+  return Object.assign(stub, type);
 }
 
 /** Declares the only entity of its type. */
@@ -141,7 +144,7 @@ entity.single = <C extends Commands>(
   const key = prefixOf(naming);
   const locate = (given: string) => (given === key ? { key, id: '' } : undefined);
   const { stub, type } = define(naming, commands, key, locate);
-  return Object.assign(stub(key), type);
+  return Object.assign(stub(''), type);
 };
 
 function declare(kind: EntityCommand['kind']) {

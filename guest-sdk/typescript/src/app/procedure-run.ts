@@ -4,6 +4,7 @@
 import { fromBytes, type Binary } from '../binary.ts';
 import { enter, type Host, type Invocation } from '../host.ts';
 import * as log from '../log.ts';
+import { Batch, type Result } from './batch.ts';
 import type { FileAction } from './file-actions.ts';
 import { complete, pending } from './promise.ts';
 import { Verbatim } from '../reply.ts';
@@ -47,21 +48,23 @@ export interface Begun {
 /** What a round adds to the open entries. */
 export interface Waiting {
   operations: Begun[];
-  calls: HostCall[];
+  calls: (HostCall | Batch)[];
 }
 
 export type Round<T> = Outcome<T> | Waiting;
 
-/** A RESP3 value, or a reply of the interface `text`. Only a call can get the latter. */
-type Result = Uint8Array | string;
-
 type Receive<R = Result> = (result: R) => void;
 
-function decodeCall<R>(result: Result, decode: Decode<R>): R {
+export function decodeCall<R>(result: Result, decode: Decode<R>): R {
   if (typeof result !== 'string') return decodeResult(fromBytes(result), decode);
   const rest = result.slice(1);
   if (result[0] === 'r') return decodeResult(rest, decode);
   return decode.verbatim ? decode.verbatim(rest) : decode(toResp(new Verbatim(rest)));
+}
+
+export function nameOf(call: HostCall | Batch): string {
+  if (call.tag === 'batch') return call.command;
+  return call.tag === 'command' ? call.val.command : call.tag;
 }
 
 /** The error of a run that waits for a promise which nothing will settle. */
@@ -102,7 +105,7 @@ export class ProcedureRun<T> extends Task<T> {
 
   private added: Waiting = { operations: [], calls: [] };
   /** In the host's order, in which the operations of a round precede its calls. */
-  private open: Receive[] = [];
+  private open: (Receive | Batch)[] = [];
   private openCalls = 0;
   private openWork = 0;
   private isResponding = false;
@@ -124,9 +127,13 @@ export class ProcedureRun<T> extends Task<T> {
     this.added = { operations: [], calls: [] };
     this.open = [];
     this.advance(() => {
-      for (let i = 0; i < results.length; i++) {
-        if (results[i]!.length > 0) open[i]!(results[i]!);
-        else this.open.push(open[i]!);
+      for (let i = 0, at = 0; at < results.length; i++) {
+        const entry = open[i]!;
+        if (typeof entry !== 'function') {
+          entry.receive(results.slice(at, (at += entry.open)));
+          if (entry.open > 0) this.open.push(entry);
+        } else if (results[at++]!.length > 0) entry(results[at - 1]!);
+        else this.open.push(entry);
       }
     });
     return this.round();
@@ -191,21 +198,19 @@ export class ProcedureRun<T> extends Task<T> {
     return promise;
   }
 
-  /** Like `Promise.all` of a `request` for each call, but with only one promise. */
-  static requestAll<R>(calls: HostCall[], decode: Decode<R>): Promise<R[]> {
+  /** Like `Promise.all` of a `request` for each call of a `Batch`, but with only one promise. */
+  static requestEach<R>(
+    [command, keys, rest]: [string, Binary[], Binary[]],
+    decode: (results: Result[]) => R[],
+  ): Promise<R[]> {
     const run = ProcedureRun.active();
+    if (keys.length === 0) return Promise.resolve([]);
     const promise = pending<R[]>();
-    const results = new Array<Result>(calls.length).fill('');
-    const decodeAll = () => results.map((result) => decodeCall(result, decode));
-    let left = calls.length;
-    calls.forEach((call, at) =>
-      run.add(call, (result) => {
-        run.openCalls--;
-        results[at] = result;
-        if (--left === 0) complete(promise, decodeAll);
-      }),
-    );
-    if (left === 0) complete(promise, decodeAll);
+    const batch = new Batch(command, keys, rest, (results) => {
+      run.openCalls--;
+      complete(promise, () => decode(results));
+    });
+    run.add(batch, batch);
     return promise;
   }
 
@@ -217,7 +222,7 @@ export class ProcedureRun<T> extends Task<T> {
     );
   }
 
-  private add(call: HostCall, receive: Receive): void {
+  private add(call: HostCall | Batch, receive: Receive | Batch): void {
     this.added.calls.push(call);
     this.openCalls++;
     this.open.push(receive);
@@ -251,7 +256,7 @@ export class ProcedureRun<T> extends Task<T> {
     this.reportUnhandled();
     const [call] = this.added.calls;
     if (call && 'value' in outcome) {
-      const name = call.tag === 'command' ? call.val.command : call.tag;
+      const name = nameOf(call);
       const why = `the call of ${name} was never made, because nothing has awaited its function`;
       this.advance(() => log.warn(why));
     }

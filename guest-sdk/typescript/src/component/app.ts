@@ -4,6 +4,7 @@ import operations from 'vnode:host/operations@0.1.0';
 import hostUsage from 'vnode:host/usage@0.1.0';
 
 import type { Application } from '../app/application.ts';
+import { callsOf, type Batch } from '../app/batch.ts';
 import { instance, ProcedureRun, Stalled } from '../app/procedure-run.ts';
 import type { Begun, HostCall, Round } from '../app/procedure-run.ts';
 import type { RawRequest } from '../app/request.ts';
@@ -27,7 +28,7 @@ type Input = { tag: 'args'; val: Uint8Array[] } | { tag: 'request'; val: RawRequ
 type Answer = string | Response;
 
 /** Where a procedure has stopped. */
-type Step = HostCall[] | Answer | Failure;
+type Step = (HostCall | Batch)[] | Answer | Failure;
 
 const hasOperations = 'begin' in operations;
 
@@ -77,7 +78,7 @@ function witReply(reply: string | Failure): Uint8Array {
 }
 
 function witStep(step: Step) {
-  if (Array.isArray(step)) return { tag: 'waiting', val: step.map(witCall) };
+  if (Array.isArray(step)) return { tag: 'waiting', val: callsOf(step).map(witCall) };
   if (step instanceof Response) return { tag: 'responded', val: step };
   return { tag: 'replied', val: witReply(step) };
 }

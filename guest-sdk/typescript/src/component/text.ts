@@ -1,5 +1,6 @@
 // The arguments and results of the export `text`; see `wit/text.wit`.
 
+import type { Batch } from '../app/batch.ts';
 import type { HostCall } from '../app/procedure-run.ts';
 import type { RawRequest } from '../app/request.ts';
 import { Response } from '../app/response.ts';
@@ -52,15 +53,15 @@ export class TextRequest implements RawRequest {
 export const errorText = ({ code, message }: Failure) => `-${code} ${message}`;
 
 /** Returns undefined unless all calls are commands. */
-export function callsText(calls: HostCall[]): string | undefined {
+export function callsText(calls: (HostCall | Batch)[]): string | undefined {
   const all = [];
   for (let i = 0; i < calls.length; i++) {
     const call = calls[i]!;
-    if (call.tag !== 'command') return undefined;
-    const { service, command, args } = call.val;
-    all.push([service, command].concat(args));
+    if (call.tag === 'batch') all.push(call.toText());
+    else if (call.tag !== 'command') return undefined;
+    else all.push(JSON.stringify([call.val.service, call.val.command].concat(call.val.args)));
   }
-  return `w${JSON.stringify(all)}`;
+  return `w[${all.join()}]`;
 }
 
 /** Returns undefined if the body is bytes. */

@@ -115,11 +115,15 @@ export class Definition<R> implements Declared {
     throw new CommandError(`a record of ${this.name} cannot be read: ${decoded.problem}`);
   }
 
-  /** Appends the records of a page. One that does not fit is left out, with a warning. */
-  readLines(lines: string, records: R[]): R[] {
+  /** The records of a page. One that does not fit is left out, with a warning. */
+  readLines(lines: string): R[] {
     const all = lines.split('\n');
+    all.pop();
+    const quick = this.readQuickly(all);
+    if (quick) return quick;
+    const records: R[] = [];
     let problem: string | undefined;
-    for (let i = 0; i < all.length - 1; i++) {
+    for (let i = 0; i < all.length; i++) {
       const record = this.parseQuickly(all[i]!);
       if (record !== REJECTED) {
         records.push(record as R);
@@ -133,6 +137,21 @@ export class Definition<R> implements Declared {
       warn(`a query has left out a record of ${this.name} that cannot be read: ${problem}`);
     }
     return records;
+  }
+
+  /**
+   * Reads stored records without a loop in JavaScript. Returns undefined unless all of them
+   * fit the compiled schema as they are.
+   */
+  readQuickly(all: string[]): R[] | undefined {
+    const parse = parsers.get(this.schema);
+    if (!parse || this.hasRenamed || hasNativeTypes(this.schema)) return undefined;
+    try {
+      const records = all.map(JSON.parse as (json: string) => unknown).map(parse);
+      return records.includes(REJECTED) ? undefined : (records as R[]);
+    } catch {
+      return undefined;
+    }
   }
 
   /** A stored record, or why it does not fit the schema. */

@@ -62,11 +62,11 @@ export class Query<R, K> extends Selector<K> {
   }
 
   private read(selection: Selection): R[] {
-    const records: R[] = [];
+    const pages: R[][] = [];
     readPages(this.stored, selection, (lines) => {
-      const before = records.length;
-      return this.definition.readLines(lines, records).length - before;
+      pages.push(this.definition.readLines(lines));
+      return pages.at(-1)!.length;
     });
-    return records;
+    return ([] as R[]).concat(...pages);
   }
 }

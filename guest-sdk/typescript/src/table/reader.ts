@@ -1,7 +1,8 @@
 // Reads an entity's table from a procedure, with the command `TABLE.READ`; see `wit/tables.wit`.
 
+import type { Result } from '../app/batch.ts';
 import { KEY, PendingCall, type Addressable } from '../app/call.ts';
-import { ProcedureRun, type HostCall } from '../app/procedure-run.ts';
+import { decodeCall, ProcedureRun } from '../app/procedure-run.ts';
 import { fromResp, type Decode } from '../app/results.ts';
 import { fromText, type Binary } from '../binary.ts';
 import type { Definition } from './definition.ts';
@@ -18,6 +19,9 @@ function textDecoder<T>(verbatim: (text: string) => T): Decode<T> {
   return Object.assign(decode, { verbatim });
 }
 
+/** The text of a verbatim string from the interface `text`. For any other result it is no JSON. */
+const textOf = (result: Result) => (result[0] === '=' ? (result.slice(1) as string) : '');
+
 /** The calls that read one table. */
 export class Reads<R> {
   readonly record: Decode<R | undefined>;
@@ -27,7 +31,7 @@ export class Reads<R> {
   private readonly name: Binary;
 
   constructor(readonly table: Definition<R>) {
-    const rows = (lines: string) => table.readLines(table.linesWithCurrentNames(lines), []);
+    const rows = (lines: string) => table.readLines(table.linesWithCurrentNames(lines));
     this.name = fromText(table.name);
     this.record = textDecoder((json) => table.read(table.withCurrentNames(json)));
     this.rows = textDecoder(rows);
@@ -43,12 +47,11 @@ export class Reads<R> {
   }
 
   getEach(entities: readonly Addressable[], key: Binary): Promise<(R | undefined)[]> {
-    const { name } = this;
-    const calls = entities.map((entity): HostCall => {
-      const args = [entity[KEY], name, 'get', key];
-      return { tag: 'command', val: { service: undefined, command: READ, args } };
+    const keys = entities.map((entity) => entity[KEY]);
+    return ProcedureRun.requestEach([READ, keys, [this.name, 'get', key]], (results) => {
+      const quick = this.table.readQuickly(results.map(textOf));
+      return quick ?? results.map((result) => decodeCall(result, this.record));
     });
-    return ProcedureRun.requestAll(calls, this.record);
   }
 }
 

@@ -3,7 +3,8 @@
 import { createHash } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 
-import { ProcedureRun, type HostCall, type Round, type Waiting } from '../app/procedure-run.ts';
+import { callsOf } from '../app/batch.ts';
+import { nameOf, ProcedureRun, type HostCall, type Round, type Waiting } from '../app/procedure-run.ts';
 import { fromError } from '../app/results.ts';
 import { withoutRows, type Outcome, type Surroundings } from '../app/task.ts';
 import { fromText, type Binary } from '../binary.ts';
@@ -64,8 +65,8 @@ class OpenEntries {
   constructor(private readonly scope: ProcedureScope) {}
 
   /** Adds a round, and waits until some entry has a result. There is none if time is up. */
-  results({ operations, calls }: Waiting): Binary[] {
-    const { scope, used } = this;
+  results({ operations, calls: added }: Waiting): Binary[] {
+    const [{ scope, used }, calls] = [this, callsOf(added)];
     this.isConcurrent ||= operations.length > 0;
     this.open.push(...operations.map((begun) => scope.operations.perform(begun)));
     scope.reads.addRound(calls, operations.length > 0);
@@ -129,11 +130,13 @@ function poll(work: Work): Binary | number {
  * because a library has cached a result at the top level meanwhile.
  */
 function hasOtherArguments(replayed: Round<unknown>, logged: Waiting): boolean {
-  const names = ({ calls }: Waiting) =>
-    calls.map((call) => (call.tag === 'command' ? call.val.command : call.tag)).join();
+  const names = ({ calls }: Waiting) => calls.map(nameOf).join();
   if (!('calls' in replayed) || names(replayed) !== names(logged)) return false;
-  return !isDeepStrictEqual(replayed.calls, logged.calls);
+  return !isDeepStrictEqual(callsOf(replayed.calls), callsOf(logged.calls));
 }
+
+const requestsOf = (round: Round<unknown>) =>
+  'calls' in round && [round.operations, callsOf(round.calls)];
 
 /** What a round is resumed with, and the time then. */
 interface Results {
@@ -184,7 +187,7 @@ export function runProcedure<T>(body: () => T | PromiseLike<T>, scope: Procedure
       if (hasOtherArguments(replayed, logged.round)) {
         throw new Error('a replay made other calls; a call must not depend on global variables');
       }
-      if (!isDeepStrictEqual(replayed, logged.round)) break;
+      if (!isDeepStrictEqual(requestsOf(replayed), requestsOf(logged.round))) break;
     }
     replay.run.cancel();
   }
