@@ -6,6 +6,7 @@ import { join } from 'node:path';
 
 import { ENTRY, SDK } from './bundle.js';
 import { placeOf } from './source-lines.js';
+import { withCrypto } from './top-level-crypto.js';
 import { witOf } from './world.js';
 
 /** The name of the bundle in the engine's stack traces. */
@@ -46,9 +47,9 @@ function withOwnAsync(code) {
  * Lays out the bundle with an entry module that imports it. The engine has then freed its copies of
  * the bundle's text, and the entry overwrites them with zeros, which a snapshot leaves out.
  */
-async function writeModules(moduleRoot, code) {
+async function writeModules(moduleRoot, code, entry) {
   const jsPath = join(moduleRoot, 'entry.js');
-  const jsSource = `export * from './${SCRIPT}';
+  const jsSource = `${entry}
     Array.from({ length: ${code.length >> 13} }, () => new Uint8Array(1 << 14));`;
   await mkdir(moduleRoot, { recursive: true });
   await writeFile(join(moduleRoot, SCRIPT), code);
@@ -62,9 +63,13 @@ export async function compile(code, lines, world) {
   const { componentize } = await import('componentize-qjs');
   const witPath = 'target/wit';
   await writeWit(witPath, world);
-  const modules = await writeModules('target/bundle', withOwnAsync(code));
-  try {
+  const run = async (entry) => {
+    const modules = await writeModules('target/bundle', withOwnAsync(code), entry);
     return (await componentize({ witPath, ...modules, sync: true })).component;
+  };
+  try {
+    if (world.imports.includes('crypto')) return await withCrypto(SCRIPT, world.exports, run);
+    return await run(`export * from './${SCRIPT}';`);
   } catch (error) {
     const [, thrown] = /module evaluation: (.*)/.exec(error.message) ?? [];
     if (!thrown) throw error;

@@ -27,13 +27,12 @@ const EXPORTED = {
   'web/url.ts': ['URL'],
 };
 
-const SUBTLE = /\.subtle\b|\bsubtle( \}|[,:])|\bCryptoKey\b/;
+export const SUBTLE = /\.subtle\b|\bsubtle( \}|[,:])|\bCryptoKey\b/;
 
 /** The modules whose `install` extends a global, with the code that needs them. */
 const INSTALLED = {
-  'crypto/subtle.ts': [SUBTLE],
-  'crypto/public-keys.ts': [SUBTLE, /["`](ECD|RSA|Ed25519|X25519)/i],
-  'web/legacy-text.ts': [/\.TextDecoder(Stream)?\((?!\)|"utf-?8"|void 0)/i],
+  'crypto/subtle.ts': SUBTLE,
+  'web/legacy-text.ts': /\.TextDecoder(Stream)?\((?!\)|"utf-?8"|void 0)/i,
 };
 
 /** Node's types declare these for the tests, but a guest does not have them. */
@@ -69,7 +68,7 @@ export function platformOf(code) {
       import { ${names} } from ${source(file)};
       defineGlobals({ ${names} });`);
   const installed = Object.entries(INSTALLED)
-    .filter(([, uses]) => uses.every((use) => use.test(code)))
+    .filter(([, use]) => use.test(code))
     .map(([file], i) => `import { install as install${i} } from ${source(file)}; install${i}();`);
   const define = `import { defineGlobals } from ${source('component/define.ts')};`;
   return [define, ...exported, ...installed].join('\n');

@@ -12,6 +12,7 @@ import { compile, startFailure } from './engine.js';
 import { topLevelGlobals } from './globals.js';
 import { customSection } from './section.js';
 import { isOwnFile, sourceLines } from './source-lines.js';
+import { loadNodeCrypto } from './top-level-crypto.js';
 import { optionsOf, linkerOf } from './world.js';
 
 const CACHE = 'target/interpreter';
@@ -24,9 +25,10 @@ const SCRIPT = '<input>';
  * Runs the guest's top-level code, so that a bad declaration fails the build as it does in a
  * snapshot.
  */
-function checkDeclarations(whole) {
+async function checkDeclarations(whole, { imports }) {
   const console = new Proxy({}, { get: () => () => {} });
   const globals = { console, ...topLevelGlobals() };
+  if (imports.includes('crypto')) globals.__buildCrypto = await loadNodeCrypto();
   try {
     runInNewContext(whole.code, globals, { filename: 'guest.js' });
   } catch (error) {
@@ -88,7 +90,7 @@ async function interpreterFor(world, packages, packageFiles) {
  * `src/component/program.ts`.
  */
 export async function interpreted(whole, world, extras) {
-  checkDeclarations(whole);
+  await checkDeclarations(whole, world);
   const { bytes, ownFiles, packages } = await sourceOf(extras);
   const packageFiles = whole.files.filter((file) => !ownFiles.includes(file));
   const imports = [...world.imports, 'source'];

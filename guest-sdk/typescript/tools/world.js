@@ -3,19 +3,20 @@
 import { join, relative } from 'node:path';
 
 import { component, SDK, WITHOUT_ASYNC } from './bundle.js';
-import { globalsIn, platformOf, TIMER_GLOBALS, WEB_GLOBALS } from './globals.js';
+import { globalsIn, platformOf, SUBTLE, TIMER_GLOBALS, WEB_GLOBALS } from './globals.js';
 import { intlOf, intlSetup } from './intl.js';
 import { platformPackages } from './packages.js';
 
 /**
- * A feature is used if its `module` is in the bundle, or an application names one of its `globals`.
- * Its `setup` defines those, and its `glue` provides its exports.
+ * A feature is used if its `module` is in the bundle, the code matches its `pattern`, or an
+ * application names one of its `globals`. Its `setup` defines those, and its `glue` provides its exports.
  */
 const FEATURES = [
   { setup: 'globals.ts', glue: 'exports.ts', exports: ['vnode', 'batch', 'service'] },
   { module: 'outbound.ts', imports: ['outbound'] },
   { module: 'app/identity.ts', imports: ['request'] },
   { module: 'table/definition.ts', imports: ['tables'] },
+  { module: 'crypto/native.ts', pattern: SUBTLE, setup: 'crypto-globals.ts', imports: ['crypto'] },
   { module: 'migration.ts', glue: 'migration.ts', exports: ['migration'] },
   {
     module: 'app/application.ts',
@@ -47,7 +48,8 @@ export function worldOf({ code, output: { inputs } }) {
     inputs[relative('.', join(SDK, 'src', module)).replaceAll('\\', '/')]?.bytesInOutput > 0;
   const named = isBundled('app/application.ts') ? globalsIn(code) : new Set();
   const used = FEATURES.filter(
-    ({ module, globals }) => !module || isBundled(module) || globals?.some((one) => named.has(one)),
+    ({ module, pattern, globals }) =>
+      !module || isBundled(module) || pattern?.test(code) || globals?.some((one) => named.has(one)),
   );
   const all = (field) => [...new Set(used.flatMap((feature) => feature[field] ?? []))];
   const lists = ['imports', 'exports', 'setup', 'glue'].map((field) => [field, all(field)]);

@@ -137,6 +137,12 @@ declare module 'vnode:host/usage@0.1.0' {
   export default usage;
 }
 
+declare module 'vnode:host/crypto@0.1.0' {
+  /** `src/crypto/native.ts` has the types. */
+  const crypto: Record<string, (...args: unknown[]) => unknown>;
+  export default crypto;
+}
+
 declare module 'vnode:host/source@0.1.0' {
   const source: { read(): Uint8Array };
   export default source;

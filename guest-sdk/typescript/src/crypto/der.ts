@@ -1,18 +1,20 @@
 // The part of ASN.1's DER that keys need.
 
-import { numberToVarBytesBE } from '@noble/curves/utils.js';
-
+import { fromHex, toBytes } from '../binary.ts';
 import { joined } from '../web/idl.ts';
 import { fail, type Bytes } from './key.ts';
 
 export const [INTEGER, BITS, OCTETS, SEQUENCE] = [2, 3, 4, 0x30];
 export const ZERO = Uint8Array.of(0);
 
+export const hex = (text: string) => toBytes(fromHex(text)!);
+
 export function encode(tag: number, ...parts: Bytes[]): Bytes {
   const content = joined(parts);
-  const size = numberToVarBytesBE(BigInt(content.length));
-  const head = content.length < 128 ? [tag] : [tag, 128 + size.length];
-  return joined([Uint8Array.from(head), size, content]);
+  const { length } = content;
+  const size = length < 256 ? [length] : [length >> 8, length & 255];
+  const head = length < 128 ? [tag] : [tag, 128 + size.length];
+  return joined([Uint8Array.of(...head, ...size), content]);
 }
 
 export const integer = (bytes: Bytes) => encode(INTEGER, ...(bytes[0]! < 128 ? [] : [ZERO]), bytes);

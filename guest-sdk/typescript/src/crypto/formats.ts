@@ -1,14 +1,12 @@
 // Makes keys, and converts them from and to the formats raw, JWK, SPKI and PKCS #8.
 
-import { equalBytes } from '@noble/curves/utils.js';
-
 import { viewOf } from '../web/idl.ts';
 import { BITS, encode, INTEGER, integer, OCTETS, SEQUENCE, sequence, ZERO } from './der.ts';
 import { CryptoKey, fail, fromBase64Url, toBase64Url } from './key.ts';
 import type { Algorithm, Bytes, Material, Params } from './key.ts';
 
 type Jwk = Record<string, unknown>;
-type Chosen = [Params, Algorithm];
+export type Chosen = [Params, Algorithm];
 export type Rights = [extractable: boolean, usages: string[]];
 
 export const PUBLIC_NUMBERS = ['n', 'e', 'x', 'y'];
@@ -57,7 +55,7 @@ function materialOf([params, { codec }]: Chosen, format: string, bytes: Bytes): 
     format === 'spki'
       ? sequence(bytes, [SEQUENCE, BITS])
       : sequence(bytes, [INTEGER, SEQUENCE, OCTETS]).slice(1);
-  if (!equalBytes(identifier!, codec.identifier(params))) {
+  if (identifier!.join() !== codec.identifier(params).join()) {
     fail('Data', 'the key belongs to another algorithm or curve');
   }
   if (format === 'spki') return codec.read('public', content!.subarray(1), params);

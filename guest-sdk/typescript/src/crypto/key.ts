@@ -1,16 +1,13 @@
 // The standard `CryptoKey`, and what an algorithm of `crypto.subtle` provides.
 
-import { sha1 } from '@noble/hashes/legacy.js';
-import { sha256, sha384, sha512 } from '@noble/hashes/sha2.js';
-
 import { fromBytes, toBytes } from '../binary.ts';
+import type { Material } from './native.ts';
+
+export type { Material };
 
 export type Bytes = Uint8Array;
 export type KeyType = 'secret' | 'private' | 'public';
 export type Params = Readonly<Record<string, unknown>> & { name: string };
-
-/** A key's numbers, under the names that they have in a JSON Web Key. */
-export type Material = Record<string, Bytes>;
 
 export interface Key {
   algorithm: Params;
@@ -82,12 +79,19 @@ export function named<T>(all: Record<string, T>, given: unknown): [Params, T] {
   return [{ ...params, name }, all[name]!];
 }
 
-const HASHES = { 'SHA-1': sha1, 'SHA-256': sha256, 'SHA-384': sha384, 'SHA-512': sha512 };
+const HASHES = {
+  'SHA-1': 'sha1', 'SHA-256': 'sha256', 'SHA-384': 'sha384', 'SHA-512': 'sha512',
+} as const;
 
 export const hashOf = (given: unknown) => named(HASHES, given)[1];
 export const hashName = (given: unknown) => named(HASHES, given)[0].name;
-export const randomBytes = (length: number): Bytes =>
-  crypto.getRandomValues(new Uint8Array(length));
+
+/** Converts a parameter as the standard does for an `unsigned long`. */
+export function countOf(given: unknown, what: string): number {
+  const count = Math.trunc(Number(given));
+  if (count >= 0 && count < 2 ** 32) return count >>> 0;
+  throw new TypeError(`${what} must be a number from 0 to 2^32 - 1`);
+}
 
 export function toBase64Url(bytes: Bytes): string {
   return btoa(fromBytes(bytes)).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');

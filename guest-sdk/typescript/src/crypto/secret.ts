@@ -1,17 +1,13 @@
 // The algorithms with a secret key: HMAC, AES, HKDF and PBKDF2.
 
-import { aeskw, cbc, ctr, gcm } from '@noble/ciphers/aes.js';
-import { bytesToNumberBE, equalBytes } from '@noble/curves/utils.js';
-import { hkdf } from '@noble/hashes/hkdf.js';
-import { hmac } from '@noble/hashes/hmac.js';
-import { pbkdf2 } from '@noble/hashes/pbkdf2.js';
-
+import { fromBytes, toHex } from '../binary.ts';
 import { viewOf } from '../web/idl.ts';
-import { fail, hashName, hashOf, type Algorithm, type Bytes, type Key } from './key.ts';
+import { countOf, fail, hashName, hashOf, type Algorithm, type Bytes, type Key } from './key.ts';
 import type { Params } from './key.ts';
+import { EMPTY, HASH_SIZES, native, type Mode } from './native.ts';
 
 const mac = ({ algorithm, material }: Key, data: Bytes) =>
-  hmac(hashOf(algorithm.hash), material.k!, data);
+  native().hmac(hashOf(algorithm.hash), material.k!, data);
 
 const HMAC: Algorithm = {
   usages: { secret: ['sign', 'verify'] },
@@ -21,14 +17,14 @@ const HMAC: Algorithm = {
     return { hash: { name: hashName(params.hash) }, length };
   },
   jwk: ({ hash }) => ({ kty: 'oct', alg: hashName(hash).replace('SHA-', 'HS') }),
-  bits: ({ length, hash }) => Number(length ?? hashOf(hash).blockLen * 8),
+  bits: ({ length, hash }) => Number(length ?? (HASH_SIZES[hashOf(hash)] > 32 ? 1024 : 512)),
   sign: (_, key, data) => mac(key, data),
-  verify: (_, key, data, signature) => equalBytes(mac(key, data), signature),
+  verify: (_, key, data, signature) => native().equal(mac(key, data), signature),
 };
 
-type Mode = (key: Bytes, params: Params, size: number) => ReturnType<typeof aeskw>;
+type ModeOf = (params: Params, size: number) => Mode;
 
-function aes(mode: Mode, usages = ['encrypt', 'decrypt']): Algorithm {
+function aes(modeOf: ModeOf, usages = ['encrypt', 'decrypt']): Algorithm {
   const checked = (bits: number, kind: 'Data' | 'Operation') =>
     [128, 192, 256].includes(bits) ? bits : fail(kind, 'an AES key has 128, 192 or 256 bits');
   return {
@@ -36,22 +32,28 @@ function aes(mode: Mode, usages = ['encrypt', 'decrypt']): Algorithm {
     describe: (_, { k }) => ({ length: checked(k!.length * 8, 'Data') }),
     jwk: ({ name, length }) => ({ kty: 'oct', alg: name.replace('ES-', String(length)) }),
     bits: ({ length }) => checked(Number(length), 'Operation'),
-    encrypt: (params, { material }, data) => mode(material.k!, params, data.length).encrypt(data),
-    decrypt: (params, { material }, data) => mode(material.k!, params, data.length).decrypt(data),
+    encrypt: (params, { material }, data) =>
+      native().aesEncrypt(material.k!, modeOf(params, data.length), data),
+    decrypt: (params, { material }, data) =>
+      native().aesDecrypt(material.k!, modeOf(params, data.length), data),
   };
 }
 
-const galois: Mode = (key, { iv, additionalData = new Uint8Array(), tagLength = 128 }) => {
-  if (tagLength !== 128) fail('NotSupported', 'a guest supports only a tagLength of 128');
-  return gcm(key, viewOf(iv, 'iv'), viewOf(additionalData, 'additionalData'));
+const galois: ModeOf = ({ iv, additionalData = EMPTY, tagLength: bits = 128 }) => {
+  const [associatedData, tagLength] = [viewOf(additionalData, 'additionalData'), Number(bits) / 8];
+  if (![4, 8, 12, 13, 14, 15, 16].includes(tagLength)) {
+    fail('Operation', 'the tagLength must be 32, 64, 96, 104, 112, 120 or 128');
+  }
+  return { tag: 'gcm', val: { iv: viewOf(iv, 'iv'), associatedData, tagLength } };
 };
 
-const counting: Mode = (key, params, size) => {
-  const [counter, bits] = [viewOf(params.counter, 'counter'), Number(params.length)];
+const counting: ModeOf = (params, size) => {
+  const [iv, bits] = [viewOf(params.counter, 'counter'), Number(params.length)];
   if (!(bits >= 1 && bits <= 128)) fail('Operation', "the counter's length must be from 1 to 128");
-  const end = BigInt.asUintN(bits, bytesToNumberBE(counter)) + BigInt(Math.ceil(size / 16));
+  const start = BigInt.asUintN(bits, BigInt(`0x0${toHex(fromBytes(iv))}`));
+  const end = start + BigInt(Math.ceil(size / 16));
   if (bits < 128 && end > 1n << BigInt(bits)) fail('Operation', 'the counter would wrap around');
-  return ctr(key, counter);
+  return { tag: 'ctr', val: { iv, offset: 0 } };
 };
 
 function derivation(derive: (params: Params, key: Bytes, length: number) => Bytes): Algorithm {
@@ -60,7 +62,7 @@ function derivation(derive: (params: Params, key: Bytes, length: number) => Byte
     describe: () => ({}),
     derive(params, { material }, bits) {
       if (!bits || bits % 8) fail('Operation', 'the length must be a multiple of 8');
-      return derive(params, material.k!, bits / 8);
+      return derive(params, material.k!, countOf(bits, 'the length') / 8);
     },
   };
 }
@@ -69,12 +71,13 @@ export const SECRET = {
   HMAC,
   'AES-GCM': aes(galois),
   'AES-CTR': aes(counting),
-  'AES-CBC': aes((key, { iv }) => cbc(key, viewOf(iv, 'iv'))),
-  'AES-KW': aes((key) => aeskw(key), []),
+  'AES-CBC': aes(({ iv }) => ({ tag: 'padded-cbc', val: viewOf(iv, 'iv') })),
+  'AES-KW': aes(() => ({ tag: 'key-wrap' }), []),
   HKDF: derivation(({ hash, salt, info }, key, length) =>
-    hkdf(hashOf(hash), key, viewOf(salt, 'salt'), viewOf(info, 'info'), length),
+    native().hkdf(hashOf(hash), key, viewOf(salt, 'salt'), viewOf(info, 'info'), length),
   ),
-  PBKDF2: derivation(({ hash, salt, iterations }, key, dkLen) =>
-    pbkdf2(hashOf(hash), key, viewOf(salt, 'salt'), { c: Number(iterations), dkLen }),
-  ),
+  PBKDF2: derivation(({ hash, salt, iterations }, key, length) => {
+    const rounds = countOf(iterations, 'iterations');
+    return native().pbkdf2(hashOf(hash), key, viewOf(salt, 'salt'), rounds, length);
+  }),
 };

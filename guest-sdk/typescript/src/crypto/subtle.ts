@@ -1,15 +1,18 @@
-// The standard `crypto.subtle`, on the noble packages.
+// The standard `crypto.subtle`, on the host's primitives.
 
 import { fromBytes, fromText, toBytes, toJson } from '../binary.ts';
 import { viewOf } from '../web/idl.ts';
+import { ELLIPTIC } from './curves.ts';
 import { exportKey, importKey, keyOf, PUBLIC_NUMBERS, type Rights } from './formats.ts';
-import { CryptoKey, fail, hashOf, named, randomBytes, type Algorithm } from './key.ts';
+import { CryptoKey, fail, hashOf, named, type Algorithm } from './key.ts';
+import { EMPTY, native } from './native.ts';
+import { randomBytes } from './random.ts';
+import { RSA } from './rsa.ts';
 import { SECRET } from './secret.ts';
 
-/** Those with public keys are added only to a guest that names one. */
-export const algorithms: Record<string, Algorithm> = { ...SECRET };
+const ALGORITHMS: Record<string, Algorithm> = { ...SECRET, ...ELLIPTIC, ...RSA };
 
-const choose = (given: unknown) => named(algorithms, given);
+const choose = (given: unknown) => named(ALGORITHMS, given);
 
 /** A key has only usages that its algorithm implements. */
 function using(given: unknown, key: CryptoKey, usage: string) {
@@ -32,7 +35,7 @@ function bitsOf([params, algorithm]: ReturnType<typeof choose>): number {
 }
 
 const operations = {
-  digest: (hash: unknown, data: unknown) => hashOf(hash)(viewOf(data)),
+  digest: (hash: unknown, data: unknown) => native().digest(hashOf(hash), EMPTY, viewOf(data)),
   sign: transform('sign'),
   encrypt: transform('encrypt'),
   decrypt: transform('decrypt'),
@@ -95,7 +98,7 @@ const operations = {
   },
 };
 
-/** Returns a promise, bytes as a buffer, and the packages' errors as the standard's. */
+/** Returns a promise, bytes as a buffer, and the host's errors as the standard's. */
 function method([name, operation]: [string, (...args: never[]) => unknown]) {
   const run = (args: never[]) => {
     try {

@@ -2,7 +2,7 @@
 
 import { beginTopLevel } from '../app/promise.ts';
 import { CryptoKey } from '../crypto/key.ts';
-import * as publicKeys from '../crypto/public-keys.ts';
+import { provide } from '../crypto/native.ts';
 import { subtle } from '../crypto/subtle.ts';
 import { getRandomValues, performance, randomUUID, replaceClockAndRandom } from '../determinism.ts';
 import { NO_TRANSACTION, running } from '../host.ts';
@@ -26,6 +26,7 @@ import * as legacyText from '../web/legacy-text.ts';
 import { URLSearchParams } from '../web/search-params.ts';
 import { TextDecoder, TextEncoder } from '../web/text.ts';
 import { URL } from '../web/url.ts';
+import { nodeCrypto } from './crypto.ts';
 
 const guest = { getRandomValues, randomUUID };
 const system = {
@@ -46,7 +47,7 @@ export function replaceGlobals(): void {
   process.env.TZ = 'UTC';
 }
 
-publicKeys.install();
+provide(nodeCrypto);
 legacyText.install();
 
 /** `tools/test-bundle.js` keeps Node's own globals here, for the tests and the kit. */
