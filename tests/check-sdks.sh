@@ -48,7 +48,9 @@ typescript() {
     tests/conformance/guests/typescript-parity; do
     (cd "$project" && npm run --silent lint && npm test --silent)
   done
-  (cd host/benches/forum/typescript && npm run --silent lint)
+  for project in host/benches/forum/typescript tests/conformance/guests/typescript-crypto; do
+    (cd "$project" && npm run --silent lint)
+  done
   local modules=$root/guest-sdk/typescript/node_modules
   NODE_PATH=$modules "$modules/.bin/eslint" --config tests/libraries/eslint.config.cjs \
     --ignore-pattern tests/libraries/typescript tests/libraries tests/clients \

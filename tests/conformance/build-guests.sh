@@ -139,6 +139,7 @@ typescript() {
   with_typescript_sdk chat guests/chat
   with_typescript_sdk board guests/board
   with_typescript_sdk parity-typescript tests/conformance/guests/typescript-parity
+  with_typescript_sdk crypto-typescript tests/conformance/guests/typescript-crypto
 }
 
 # with_typescript_sdk NAME PROJECT

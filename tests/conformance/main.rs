@@ -9,6 +9,7 @@
 //! - [`parity`] runs one application in each SDK, [`relay`] its fetches and streams, [`walls`]
 //!   its direct reads and routes to commands, and [`cache`] its cached routes.
 //! - [`corpus`] runs the same cases on a node and in the Rust test kit.
+//! - [`crypto`] compares the host's cryptography with Node's.
 //! - [`kit`] runs `host check` on correct and faulty guests.
 
 #![allow(
@@ -21,6 +22,7 @@
 
 mod cache;
 mod corpus;
+mod crypto;
 mod files;
 mod guests;
 mod kit;

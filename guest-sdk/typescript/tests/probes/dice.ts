@@ -52,3 +52,16 @@ export async function attempt(action: () => unknown): Promise<unknown> {
     return { thrown: (error as Error).name };
   }
 }
+
+/** A result and the inputs that led to it, as text that is the same in every engine. */
+export function describe(result: unknown, { inputs }: Dice): string {
+  return JSON.stringify({ result, inputs }, (_, value: unknown) => {
+    if (value instanceof ArrayBuffer) return new Uint8Array(value).join();
+    return value instanceof Uint8Array || typeof value === 'bigint' ? value.toString() : value;
+  });
+}
+
+export async function observeProbe(probe: Probes[string], seed: number): Promise<string> {
+  const dice = new Dice(seed);
+  return describe(await attempt(() => probe(dice)), dice);
+}

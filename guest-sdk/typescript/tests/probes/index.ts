@@ -2,17 +2,10 @@
 // `platform.test.ts` runs them in the kit, and `make libraries` on a node.
 
 import { cryptoProbes } from './crypto.ts';
-import { attempt, Dice } from './dice.ts';
+import { observeProbe } from './dice.ts';
 import { intlProbes } from './intl.ts';
 import { webProbes } from './web.ts';
 
 export const PROBES = { ...webProbes, ...intlProbes, ...cryptoProbes };
 
-export async function observe(name: string, seed: number): Promise<string> {
-  const dice = new Dice(seed);
-  const result = await attempt(() => PROBES[name]!(dice));
-  return JSON.stringify({ result, inputs: dice.inputs }, (_, value: unknown) => {
-    if (value instanceof ArrayBuffer) return new Uint8Array(value).join();
-    return value instanceof Uint8Array || typeof value === 'bigint' ? value.toString() : value;
-  });
-}
+export const observe = (name: string, seed: number) => observeProbe(PROBES[name]!, seed);
