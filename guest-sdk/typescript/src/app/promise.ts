@@ -41,6 +41,9 @@ interface Cell {
   onAbandon?: () => void;
 }
 
+/** Lets `AsyncLocalStorage` carry a value from where a promise begins to wait to its job. */
+export const tracer: { onWait?: (cell: object) => void; react: (cell: never) => void } = { react };
+
 const CELL = Symbol('cell');
 
 class TaskPromise {
@@ -128,6 +131,7 @@ function promiseOf(awaited: unknown): TaskPromise {
 }
 
 function waitFor(cell: Cell, source: Cell): void {
+  tracer.onWait?.(cell);
   cell.source = source;
   if (source.state !== 'pending') return void current.ready.push(cell);
   if (source.followers) source.followers.push(cell);
@@ -250,7 +254,7 @@ export function runToRest<T>(action: () => T, jobs = TOP_LEVEL): T {
   globalThis.Promise = TaskPromise as unknown as PromiseConstructor;
   try {
     const value = action();
-    for (let i = 0; i < ready.length; i++) react(ready[i]!);
+    for (let i = 0; i < ready.length; i++) tracer.react(ready[i] as never);
     return value;
   } finally {
     ready.length = 0;
