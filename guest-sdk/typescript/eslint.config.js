@@ -1,9 +1,6 @@
 import { defineConfig } from 'eslint/config';
 import typescript from 'typescript-eslint';
 
-/** Node's types declare these for the tests, but a guest does not have them. */
-const NODE_ONLY = ['Buffer', 'process', 'setImmediate'];
-
 export default defineConfig(
   { ignores: ['sdk', 'target'] },
   {
@@ -18,16 +15,6 @@ export default defineConfig(
           checkThenables: true,
           allowForKnownSafeCalls: [{ from: 'package', package: 'node:test', name: 'test' }],
         },
-      ],
-    },
-  },
-  {
-    files: ['src/**/*.ts'],
-    ignores: ['src/testing/**'],
-    rules: {
-      'no-restricted-globals': [
-        'error',
-        ...NODE_ONLY.map((name) => ({ name, message: 'It does not exist in a guest.' })),
       ],
     },
   },

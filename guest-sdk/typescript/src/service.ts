@@ -2,6 +2,7 @@
 
 import type { Application } from './app/application.ts';
 import type { Command } from './command.ts';
+import { environment } from './environment.ts';
 import type { Migration } from './migration.ts';
 import { specOf, type Spec } from './spec.ts';
 
@@ -31,5 +32,9 @@ export function service(declaration: Declaration): Service {
     throw new Error(`service "${name}": ${rule}`);
   }
   const specs = Object.entries(commands).map(([name, command]) => specOf(name, command));
-  return { name, consistency, init, specs, migration };
+  const start = () => {
+    environment.check?.();
+    init();
+  };
+  return { name, consistency, init: start, specs, migration };
 }

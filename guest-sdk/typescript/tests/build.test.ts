@@ -1,41 +1,7 @@
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
-import { join, resolve } from 'node:path';
-import { test, type TestContext } from 'node:test';
+import { test } from 'node:test';
 
-/** A package with one variant for Node and one for workers. */
-const DUAL = {
-  'package.json': JSON.stringify({
-    exports: { '.': { node: './node.js', worker: './worker.js' }, './node': './node.js' },
-  }),
-  'node.js': "export * from 'fs';",
-  'worker.js': "export const ready = (async () => await 'worker')();",
-};
-
-/** Returns a function that builds a new project with this `src/index.ts`. */
-function project(t: TestContext, VNODE_DEV: string, ...flags: string[]) {
-  const cwd = mkdtempSync(join(tmpdir(), 'guest-'));
-  t.after(() => rmSync(cwd, { recursive: true }));
-  mkdirSync(join(cwd, 'src'));
-  mkdirSync(join(cwd, 'node_modules'));
-  symlinkSync(resolve('.'), join(cwd, 'node_modules/vnode-sdk'));
-  writeFileSync(join(cwd, 'package.json'), '{ "name": "guest" }');
-  mkdirSync(join(cwd, 'tests'));
-  mkdirSync(join(cwd, 'node_modules/dual'));
-  for (const [name, text] of Object.entries(DUAL)) {
-    writeFileSync(join(cwd, 'node_modules/dual', name), text);
-  }
-  return (source: string, tests?: string) => {
-    if (tests) writeFileSync(join(cwd, 'tests/guest.test.ts'), tests);
-    writeFileSync(join(cwd, 'src/index.ts'), source);
-    const env = { ...process.env, VNODE_DEV, NODE_TEST_CONTEXT: undefined };
-    const args = [resolve('tools/cli.js'), tests ? 'test' : 'build', ...flags];
-    const result = spawnSync(process.execPath, args, { cwd, env, encoding: 'utf8' });
-    return { ...result, component: () => readFileSync(join(cwd, 'target/guest.wasm'), 'latin1') };
-  };
-}
+import { project } from './project.ts';
 
 test('both builds report a bad declaration with its file and line', (t) => {
   for (const mode of ['0', '1']) {
@@ -119,19 +85,19 @@ test("top-level code gets a guest's globals, and its tests keep Node's", (t) => 
     `export { ready } from 'dual';
      export const hash = await crypto.subtle.digest('SHA-1', Uint8Array.of());
      export const kept = fetch;
-     export const encode = () => Buffer.from('a');
+     export const open = () => new MessageChannel();
      export const format = (tag: string) => [1e3.toLocaleString('de'), 1e3.toLocaleString(tag)];`,
     `import assert from 'node:assert';
      import { app } from 'vnode-sdk';
      import { TestNode } from 'vnode-sdk/testing';
-     import { encode, format, hash, kept, ready } from '../src/index.ts';
+     import { format, hash, kept, open, ready } from '../src/index.ts';
      await new Promise((resolve) => setImmediate(resolve));
      assert.equal(hash.byteLength, 20);
      const node = new TestNode(app({ name: 'a' }));
      assert.throws(() => kept('data:,'), /only a procedure/);
      assert.notEqual(kept, fetch);
      assert.equal(node.run(async () => Buffer.from(await ready).toString()), 'worker');
-     assert.throws(() => node.run(encode), /Buffer is not defined/);
+     assert.throws(() => node.run(open), /MessageChannel is not defined/);
      assert.deepEqual(node.run(() => format('en')), ['1.000', '1,000']);
      assert.throws(() => node.run(() => format('fr')), /"locales": ."fr".* to package.json/);`,
   );
@@ -141,11 +107,11 @@ test("top-level code gets a guest's globals, and its tests keep Node's", (t) => 
 test('a build names wrong types and what a guest lacks, and a strict one fails', (t) => {
   const source = `import { service } from 'vnode-sdk';
     export const count: number = 'one';
-    export const encode = (process: string): Buffer => Buffer.from(process);
+    export const open = (navigator: string): WebSocket => new WebSocket(navigator);
     export default service({ name: 'loose', commands: {} });`;
   const [loose, strict] = [project(t, '0')(source), project(t, '0', '--strict')(source)];
   assert.deepEqual([loose.status, strict.status], [0, 1]);
-  assert.match(strict.stderr, /^error: Type.*\n.*index.ts:2\n.*no Buffer; use.*\n.*index.ts:3\n$/);
+  assert.match(strict.stderr, /^error: Type.*\n.*index.ts:2\n.*no WebSocket.*\n.*index.ts:3\n$/);
   assert.equal(loose.stderr, strict.stderr.replaceAll('error:', 'warning:'));
   const { stderr } = project(t, '0')(`import 'dual/node'; ${source}`);
   assert.match(stderr, /the package dual needs the module fs/);

@@ -4,9 +4,10 @@ import { existsSync } from 'node:fs';
 import { mkdir, readdir, readFile, rename, writeFile } from 'node:fs/promises';
 import { dirname, join, relative, sep } from 'node:path';
 
-import { bundle, ENTRY } from './bundle.js';
+import { ENTRY } from './bundle.js';
 import { QUALIFIED } from './globals.js';
 import { interpreted } from './interpreter.js';
+import { bundleWithGlobals } from './node-globals.js';
 import { packageOf } from './packages.js';
 import { customSection } from './section.js';
 import { snapshot } from './snapshot.js';
@@ -42,7 +43,7 @@ async function staticFiles(folder) {
 /** The guest with all that it uses, and nothing else. */
 function wholeGuest(options) {
   const contents = `import guest from './${ENTRY}'; guest.app?.describeTypes();`;
-  return bundle(contents, { logLevel: 'error', define: QUALIFIED, ...options });
+  return bundleWithGlobals(contents, { logLevel: 'error', define: QUALIFIED, ...options });
 }
 
 /** Undefined if the guest is not valid as a script, such as one with a top-level `await`. */

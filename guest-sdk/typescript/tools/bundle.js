@@ -15,6 +15,22 @@ export const ENTRY = 'src/index.ts';
 /** Compiles async functions to generators. `src/app/promise.ts` says why applications need it. */
 export const WITHOUT_ASYNC = { 'async-await': false, 'async-generator': false, 'for-await': false };
 
+const EMPTY_GENERATOR = new RegExp(
+  String.raw`(?<=PrototypeOf\(\s*)function\s*\(\)\s*\{\s*return __asyncGenerator\(\s*\w+,\s*null,` +
+    String.raw`\s*function\s*\*\s*\(\)\s*\{\s*\}\s*\);?\s*\}`,
+  'g',
+);
+
+/**
+ * Packages find the prototype of async iterators through an empty async generator, which must
+ * therefore stay one. The code after it keeps its line and column.
+ */
+export function withEmptyGenerators(code) {
+  return code.replace(EMPTY_GENERATOR, (compiled) =>
+    compiled.replace(/./g, ' ').replace(/^ {0,19}/, 'async function*(){}'),
+  );
+}
+
 /** The path of one of the SDK's modules, as a string literal. */
 export const source = (file) => JSON.stringify(join(SDK, 'src', file));
 export const component = (file) => source(`component/${file}`);

@@ -6,21 +6,20 @@ import { join, relative } from 'node:path';
 import { ENTRY, SDK } from './bundle.js';
 import { DROPPED_CALL, isDroppedCall } from './dropped-calls.js';
 import { NODE_GLOBALS } from './globals.js';
+import { GLOBALS } from './node-globals.js';
 import { isOwnFile } from './source-lines.js';
 
 const ts = createRequire(import.meta.url)('typescript');
 
-const NEXT_STEPS = {
-  Buffer: 'use Uint8Array, TextEncoder and btoa',
-  global: 'use globalThis',
-  process: "read settings with the SDK's config.get",
-  setImmediate: 'use setTimeout',
-};
+const EARLY_READ =
+  'top-level code runs in the build, where process.env has no settings; ' +
+  'read it in a handler or in `init`';
 
 /** The types of Node or of the DOM declare these. */
 const LACKING = new Set([
-  ...NODE_GLOBALS, '__dirname', '__filename', 'caches', 'document', 'localStorage', 'location',
-  'window', 'EventSource', 'Worker', 'XMLHttpRequest', 'Intl.DurationFormat',
+  ...NODE_GLOBALS.filter((name) => !Object.hasOwn(GLOBALS, name)),
+  '__dirname', '__filename', 'caches', 'document', 'localStorage', 'location', 'window',
+  'EventSource', 'Worker', 'XMLHttpRequest', 'Intl.DurationFormat',
 ]);
 
 function compile() {
@@ -44,10 +43,18 @@ function isLacking(checker, node) {
   const root = isMember ? node.expression : node;
   const global = checker.resolveName(root.text, undefined, ts.SymbolFlags.Value, false);
   if (!global || checker.getSymbolAtLocation(root) !== global) return false;
-  if (ts.isPartOfTypeNode(node) || node.parent.parent.getText() === 'process.env.NODE_ENV') {
-    return false;
-  }
+  if (ts.isPartOfTypeNode(node)) return false;
   return !node.getSourceFile().text.includes(`typeof ${node.getText()}`);
+}
+
+/** `src/node/env.ts` catches the reads that this cannot see, when an instance starts. */
+function isEarlyRead(node) {
+  const read = ts.isPropertyAccessExpression(node) || ts.isElementAccessExpression(node);
+  if (!read || node.expression.getText() !== 'process.env') return false;
+  const isSet = node.parent.left === node && node.parent.operatorToken?.getText() === '=';
+  const isLater = (one) => ts.isFunctionLike(one) || ts.isPropertyDeclaration(one);
+  if (isSet || /\bNODE_ENV\b/.test(node.getText()) || ts.findAncestor(node, isLater)) return false;
+  return !node.getSourceFile().text.includes('typeof process');
 }
 
 /**
@@ -62,9 +69,9 @@ export function check(isStrict) {
     const place = () => placeOf(node.getSourceFile(), node.getStart());
     if (isDroppedCall(checker, node)) dropped.push(place());
     if (isLacking(checker, node)) {
-      const next = NEXT_STEPS[node.text] ?? "see Globals in the SDK's README";
-      problems.push(`a guest has no ${node.getText()}; ${next}${place()}`);
+      problems.push(`a guest has no ${node.getText()}; see Globals in the SDK's README${place()}`);
     }
+    if (isEarlyRead(node)) problems.push(EARLY_READ + place());
     ts.forEachChild(node, visit);
   };
   for (const file of program.getSourceFiles()) {

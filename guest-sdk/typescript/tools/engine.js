@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs';
 import { cp, mkdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 
-import { ENTRY, SDK } from './bundle.js';
+import { ENTRY, SDK, withEmptyGenerators } from './bundle.js';
 import { placeOf } from './source-lines.js';
 import { witOf } from './world.js';
 
@@ -62,7 +62,7 @@ export async function compile(code, lines, world) {
   const { componentize } = await import('componentize-qjs');
   const witPath = 'target/wit';
   await writeWit(witPath, world);
-  const modules = await writeModules('target/bundle', withOwnAsync(code));
+  const modules = await writeModules('target/bundle', withOwnAsync(withEmptyGenerators(code)));
   try {
     return (await componentize({ witPath, ...modules, sync: true })).component;
   } catch (error) {

@@ -36,7 +36,7 @@ const INSTALLED = {
   'web/legacy-text.ts': [/\.TextDecoder(Stream)?\((?!\)|"utf-?8"|void 0)/i],
 };
 
-/** Node's types declare these for the tests, but a guest does not have them. */
+/** Node's types declare these. A guest has at most those of `node-globals.js`. */
 export const NODE_GLOBALS = [
   'BroadcastChannel', 'Buffer', 'MessageChannel', 'MessagePort', 'PerformanceObserver',
   'WebAssembly', 'WebSocket', 'clearImmediate', 'global', 'navigator', 'process', 'setImmediate',
@@ -55,7 +55,8 @@ export function globalsIn(code) {
   const uses = code.match(/\bglobalThis(\??\.|\[")\w+|\{[\w\s,:]+\} = globalThis\b/g) ?? [];
   const names = new Set(uses.join().match(/\w+/g));
   const hasBlobs = names.has('Blob') || names.has('File');
-  return hasBlobs && code.includes('.stream()') ? names.add('ReadableStream') : names;
+  const hasStreams = (hasBlobs && code.includes('.stream()')) || code.includes('.toWeb(');
+  return hasStreams ? names.add('ReadableStream') : names;
 }
 
 /** A module that defines the globals of such a bundle, except those of timers and `fetch`. */

@@ -1,6 +1,10 @@
-// Resolves a guest's packages as a worker does, without Node's modules.
+// Resolves a guest's packages as a worker does, with the common part of Node's modules.
 
+import { existsSync, readFileSync } from 'node:fs';
 import { builtinModules, createRequire } from 'node:module';
+import { dirname, join, relative } from 'node:path';
+
+import { FOLDER, MODULES, REPLACED } from './node-modules.js';
 
 export const AS_WORKER = { platform: 'browser', conditions: ['workerd', 'worker', 'module'] };
 
@@ -19,18 +23,67 @@ function lackOf(module, importer) {
   return name
     ? `the package ${name} needs the module ${module}, which a guest does not have; ` +
         'use a package that runs in browsers or workers'
-    : `a guest does not have the module ${module}; use the web's API, such as fetch or crypto`;
+    : `a guest does not have the module ${module}; see "Node's modules" in the SDK's README`;
 }
 
-/** An import of Node's modules fails the build. One that may never run fails when it does. */
+/** Our file for an import of one of Node's modules, if there is one. */
+function fileFor({ path, importer }) {
+  const name = path.replace(/^node:/, '');
+  const files = { ...MODULES, ...REPLACED[packageOf(importer)] };
+  return Object.hasOwn(files, name) ? join(FOLDER, files[name]) : undefined;
+}
+
+/** `require('events')` returns a class, and not the exports of a module. */
+function resolved(path, kind) {
+  const isWhole = kind === 'require-call' && dirname(path) === FOLDER;
+  return isWhole ? { path: relative(FOLDER, path), namespace: 'required' } : { path };
+}
+
+/** Maps Node's modules to `src/node` for the importers that `isGuest` accepts. */
+export function mapNodeModules(build, isGuest) {
+  build.onResolve({ filter: /^[\w:/-]+$/ }, (args) => {
+    const file = !args.pluginData && isGuest(args) && fileFor(args);
+    return file ? resolved(file, args.kind) : undefined;
+  });
+  build.onLoad({ filter: /./, namespace: 'required' }, ({ path }) => ({
+    contents: `module.exports = require('./${path}').default;`,
+    resolveDir: FOLDER,
+  }));
+}
+
+/** Whether a package's `browser` field disables one of Node's modules, or has its own. */
+function isReplacedByPackage(name, importer) {
+  const [folder] = /.*node_modules.(@[^/\\]+.)?[^/\\]+/.exec(importer) ?? [];
+  const manifest = folder && join(folder, 'package.json');
+  if (!manifest || !existsSync(manifest)) return false;
+  const replacement = JSON.parse(readFileSync(manifest, 'utf8')).browser?.[name];
+  return replacement === false || /^\./.test(replacement);
+}
+
+/** A package that loads a module only after it has found Node works without it. */
+function isOptional({ kind, importer }) {
+  if (kind !== 'dynamic-import' || !packageOf(importer)) return false;
+  return /\bprocess\b/.test(readFileSync(importer, 'utf8'));
+}
+
+/** An import of Node's other modules fails the build. One that may never run fails when it does. */
 export const nativeModules = {
   name: 'vnode-sdk',
   setup(build) {
+    // A development build takes them from its interpreter.
+    if (build.initialOptions.packages === 'external') return;
+    const isMapped = (args) =>
+      fileFor(args) && !isReplacedByPackage(args.path, args.importer) && !isOptional(args);
+    mapNodeModules(build, isMapped);
     build.onResolve({ filter: NATIVE_MODULE }, async ({ path, pluginData, ...from }) => {
       if (pluginData) return undefined;
       const { errors } = await build.resolve(path, { ...from, pluginData: 'as a package' });
-      if (errors.length === 0) return undefined;
-      const text = lackOf(path, from.importer);
+      // npm may have put the SDK's own dependency of this name beside the package.
+      const isSkipped = fileFor({ path, ...from }) && !isReplacedByPackage(path, from.importer);
+      if (errors.length === 0 && !isSkipped) return undefined;
+      const text = isSkipped
+        ? `the build left out ${path}, which ${packageOf(from.importer)} loads on demand`
+        : lackOf(path, from.importer);
       if (from.kind === 'import-statement') return { errors: [{ text }] };
       return { path: text, namespace: 'lacking' };
     });

@@ -5,7 +5,7 @@ import { join, resolve } from 'node:path';
 
 /** Whether a source is one of the guest's own files, and not part of the SDK or a package. */
 export function isOwnFile(file, sdk) {
-  const isForeign = /^<stdin>|^(absent|lacking|platform):|(^|\/)node_modules\//.test(file);
+  const isForeign = /^<stdin>|^(absent|lacking|platform|required):|(^|\/)node_modules\//.test(file);
   return !isForeign && !resolve(file).startsWith(join(sdk, 'src'));
 }
 

@@ -5,10 +5,12 @@ import { existsSync } from 'node:fs';
 import { readFile, writeFile } from 'node:fs/promises';
 import { extname, join, resolve, sep } from 'node:path';
 
-import { bundle, ENTRY, esbuild, SDK, WITHOUT_ASYNC } from './bundle.js';
+import { ENTRY, esbuild, SDK, withEmptyGenerators, WITHOUT_ASYNC } from './bundle.js';
 import { NODE_GLOBALS } from './globals.js';
 import { intlOf } from './intl.js';
-import { packageOf, platformPackages } from './packages.js';
+import { bundleWithGlobals, nodeSetup } from './node-globals.js';
+import { FOLDER, PARTS } from './node-modules.js';
+import { mapNodeModules, packageOf, platformPackages } from './packages.js';
 import { isOwnFile } from './source-lines.js';
 import { OPENING, withoutAsync } from './top-level-await.js';
 
@@ -25,11 +27,13 @@ const SOURCE_MAP = { sourcemap: 'inline', sourcesContent: false };
 const isIn = (folder, path) => path.startsWith(resolve(folder) + sep);
 
 /** Also covers top-level code: a client that is made there would keep Node's `fetch`. */
-function separateGlobals(build) {
+function separateGlobals(build, nodeGlobals) {
   const namespace = 'guest-globals';
   build.onResolve({ filter: /^guest-globals$/ }, (args) => ({ path: args.importer, namespace }));
   build.onLoad({ filter: /./, namespace }, () => ({
-    contents: "import { beginModule } from './globals.ts'; export default beginModule();",
+    contents: `import { beginModule } from './globals.ts';
+      ${nodeSetup(nodeGlobals, 'testing/globals.ts', 'addGlobals')}
+      export default beginModule();`,
     resolveDir: join(SDK, 'src/testing'),
   }));
   build.onLoad({ filter: /\.tsx?$/, namespace: 'file' }, async ({ path }) => {
@@ -48,6 +52,11 @@ function separateGlobals(build) {
 function resolveAsGuest(build, inputs) {
   const keyOf = (importer, name) => `${packageOf(importer) ? resolve(importer) : ''} ${name}`;
   const chosen = new Map();
+  const files = new Set(Object.keys(inputs).map((file) => resolve(file)));
+  const isOurs = (importer) => isIn(FOLDER, importer) || PARTS.includes(packageOf(importer));
+  mapNodeModules(build, ({ importer }) =>
+    isOurs(importer) || files.has(importer) || (isIn('src', importer) && isOwnFile(importer, SDK)),
+  );
   for (const [importer, { imports }] of Object.entries(inputs)) {
     for (const { original, path } of imports) {
       const isRelativeToProject = !packageOf(importer) && original?.startsWith('.');
@@ -60,7 +69,7 @@ function resolveAsGuest(build, inputs) {
 
 export async function bundleTests(outdir) {
   const entry = existsSync(ENTRY) ? `export * as guest from './${ENTRY}';` : '';
-  const guest = await bundle(entry, { logLevel: 'error' });
+  const guest = await bundleWithGlobals(entry, { logLevel: 'error' });
   const intl = intlOf(guest.code);
   // If the guest has no `Intl`, only one that a test declares can use it, with any locale.
   const limits = intl.modules.length > 0 ? `globalThis.__intl = ${JSON.stringify(intl)};` : '';
@@ -74,22 +83,21 @@ export async function bundleTests(outdir) {
       platform: 'node',
       banner: { js: BANNER + limits },
       define: { 'process.env.NODE_ENV': '"test"' },
+      metafile: true,
       ...SOURCE_MAP,
       ...options,
       plugins: [
         platformPackages,
-        { name: 'globals', setup: separateGlobals },
+        { name: 'globals', setup: (build) => separateGlobals(build, guest.nodeGlobals) },
         { name: 'packages', setup: (build) => resolveAsGuest(build, guest.inputs) },
       ],
     });
-  try {
-    await build({ supported: WITHOUT_ASYNC, logLevel: 'silent' });
-  } catch {
-    // The second attempt allows a top-level `await`, and prints any other error.
-    const { metafile } = await build({ banner: { js: OPENING + BANNER + limits }, metafile: true });
-    for (const [file, output] of Object.entries(metafile.outputs)) {
-      const { code } = await withoutAsync(await readFile(file, 'utf8'), output, SOURCE_MAP);
-      await writeFile(file, code);
-    }
+  const plain = await build({ supported: WITHOUT_ASYNC, logLevel: 'silent' }).catch(() => {});
+  // The second attempt allows a top-level `await`, and prints any other error.
+  const { metafile } = plain ?? (await build({ banner: { js: OPENING + BANNER + limits } }));
+  for (const [file, output] of Object.entries(metafile.outputs)) {
+    const text = await readFile(file, 'utf8');
+    const code = plain ? text : (await withoutAsync(text, output, SOURCE_MAP)).code;
+    await writeFile(file, withEmptyGenerators(code));
   }
 }

@@ -5,6 +5,7 @@ import { join, relative } from 'node:path';
 import { component, SDK, WITHOUT_ASYNC } from './bundle.js';
 import { globalsIn, platformOf, TIMER_GLOBALS, WEB_GLOBALS } from './globals.js';
 import { intlOf, intlSetup } from './intl.js';
+import { nodeSetup, setupPlugin } from './node-globals.js';
 import { platformPackages } from './packages.js';
 
 /**
@@ -13,6 +14,7 @@ import { platformPackages } from './packages.js';
  */
 const FEATURES = [
   { setup: 'globals.ts', glue: 'exports.ts', exports: ['vnode', 'batch', 'service'] },
+  { module: 'node/env.ts', setup: 'env-globals.ts' },
   { module: 'outbound.ts', imports: ['outbound'] },
   { module: 'app/identity.ts', imports: ['request'] },
   { module: 'table/definition.ts', imports: ['tables'] },
@@ -42,7 +44,7 @@ const FEATURES = [
 const OPTIONAL_IMPORT = /^vnode:host\/(operations|outbound|request|tables|usage)@/;
 
 /** Takes the guest's bundle. */
-export function worldOf({ code, output: { inputs } }) {
+export function worldOf({ code, output: { inputs }, nodeGlobals }) {
   const isBundled = (module) =>
     inputs[relative('.', join(SDK, 'src', module)).replaceAll('\\', '/')]?.bytesInOutput > 0;
   const named = isBundled('app/application.ts') ? globalsIn(code) : new Set();
@@ -51,7 +53,8 @@ export function worldOf({ code, output: { inputs } }) {
   );
   const all = (field) => [...new Set(used.flatMap((feature) => feature[field] ?? []))];
   const lists = ['imports', 'exports', 'setup', 'glue'].map((field) => [field, all(field)]);
-  return { ...Object.fromEntries(lists), platform: platformOf(code), intl: intlOf(code) };
+  const parts = { platform: platformOf(code), intl: intlOf(code), nodeGlobals };
+  return { ...Object.fromEntries(lists), ...parts };
 }
 
 export function witOf({ imports, exports }) {
@@ -86,13 +89,14 @@ export function linkerOf({ setup, glue, exports }) {
   return `
     ${setup.map((file) => `import ${component(file)};`).join('')}
     import 'guest-platform';
+    import 'node-globals';
     ${promises}
     ${glue.map((file, i) => `import { exportsOf as part${i} } from ${component(file)};`).join('')}
     const link = (program) => ({ ${glue.map((_, i) => `...part${i}(program)`).join(', ')} });`;
 }
 
 /** Options for esbuild in this world. Imports that it lacks become empty modules. */
-export function optionsOf({ imports, exports, platform, intl }) {
+export function optionsOf({ imports, exports, platform, intl, nodeGlobals }) {
   const setup = (build) => {
     const namespace = 'platform';
     build.onResolve({ filter: /^guest-platform$/ }, ({ path }) => ({ path, namespace }));
@@ -111,7 +115,7 @@ export function optionsOf({ imports, exports, platform, intl }) {
     minifyWhitespace: true,
     lineLimit: 200,
     external: ['vnode:*', 'wasi:*'],
-    plugins: [{ name: 'world', setup }, platformPackages],
+    plugins: [setupPlugin(nodeSetup(nodeGlobals)), { name: 'world', setup }, platformPackages],
     supported: exports.includes('app') ? WITHOUT_ASYNC : {},
   };
 }

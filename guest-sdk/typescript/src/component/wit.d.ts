@@ -153,7 +153,7 @@ declare module 'vnode:host/log@0.1.0' {
 }
 
 declare module 'wasi:config/store@0.2.0-rc.1' {
-  const config: { get(key: string): string | null };
+  const config: { get(key: string): string | null; getAll(): [string, string][] };
   export default config;
 }
 

@@ -80,12 +80,20 @@ const PROPERTIES = [[globalThis, GLOBALS] as const, ...INTL].flatMap(([target, m
   }),
 );
 
+/** The guest's own `Buffer` and so on, if it has them. */
+const added: Target = {};
+
+export function addGlobals(globals: Target): void {
+  Object.assign(added, globals);
+}
+
 /** Returns a function that restores Node's. */
 function useGuestGlobals(): () => void {
   const global = globalThis as Target;
   const hidden = NODE_ONLY.filter((name) => name in global).map((name) => {
     const value = global[name];
-    delete global[name];
+    if (name in added) global[name] = added[name];
+    else delete global[name];
     return { target: global, name, value };
   });
   const replaced = PROPERTIES.map(({ target, name, ours }) => {

@@ -4,6 +4,7 @@ import { ATOMIC } from '../app/atomic.ts';
 import type { Addressed } from '../app/procedure-run.ts';
 import type { Binary } from '../binary.ts';
 import { wholeNumber } from '../check.ts';
+import { environment } from '../environment.ts';
 import { CommandError } from '../error.ts';
 import { enter, NO_TRANSACTION, type Invocation, type Level } from '../host.ts';
 import { fieldsOf, Status, Verbatim, type Reply } from '../reply.ts';
@@ -87,6 +88,9 @@ export abstract class CommandNode {
     protected clock: number,
     protected readonly limits: Limits,
   ) {
+    const earlier = environment.names?.() ?? [];
+    const names = new Set([...earlier, ...Object.keys(config)]);
+    environment.names = () => names;
     this.services = guests.map((guest) => this.install(guest));
     this.main = this.services[0]!;
   }

@@ -8,9 +8,9 @@ import { webProbes } from './web.ts';
 
 export const PROBES = { ...webProbes, ...intlProbes, ...cryptoProbes };
 
-export async function observe(name: string, seed: number): Promise<string> {
+export async function observe(name: string, seed: number, probes = PROBES): Promise<string> {
   const dice = new Dice(seed);
-  const result = await attempt(() => PROBES[name]!(dice));
+  const result = await attempt(() => probes[name]!(dice));
   return JSON.stringify({ result, inputs: dice.inputs }, (_, value: unknown) => {
     if (value instanceof ArrayBuffer) return new Uint8Array(value).join();
     return value instanceof Uint8Array || typeof value === 'bigint' ? value.toString() : value;

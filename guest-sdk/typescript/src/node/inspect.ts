@@ -1,0 +1,20 @@
+// `util.inspect` and `util.format`. The package is Node's own code.
+
+import type * as Node from 'node:util';
+
+import * as types from './util-types.ts';
+
+/** The package lists the members of `Atomics`, which the engine lacks, and uses none of them. */
+function load(): typeof Node {
+  const isLacking = !('Atomics' in globalThis);
+  if (isLacking) Reflect.set(globalThis, 'Atomics', {});
+  // eslint-disable-next-line @typescript-eslint/no-require-imports
+  const loaded = require('node-inspect-extracted') as typeof Node;
+  if (isLacking) Reflect.deleteProperty(globalThis, 'Atomics');
+  return loaded;
+}
+
+export const { format, formatWithOptions, inspect, stripVTControlCharacters } = load();
+
+/** The part of `node:util` that the package `assert` needs, whose comparisons are another part. */
+export default { inspect, types };
