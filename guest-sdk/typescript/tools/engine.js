@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs';
 import { cp, mkdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 
-import { ENTRY, SDK } from './bundle.js';
+import { ENTRY, SDK, withEmptyGenerators } from './bundle.js';
 import { placeOf } from './source-lines.js';
 import { withCrypto } from './top-level-crypto.js';
 import { witOf } from './world.js';
@@ -63,8 +63,9 @@ export async function compile(code, lines, world) {
   const { componentize } = await import('componentize-qjs');
   const witPath = 'target/wit';
   await writeWit(witPath, world);
+  const script = withOwnAsync(withEmptyGenerators(code));
   const run = async (entry) => {
-    const modules = await writeModules('target/bundle', withOwnAsync(code), entry);
+    const modules = await writeModules('target/bundle', script, entry);
     return (await componentize({ witPath, ...modules, sync: true })).component;
   };
   try {

@@ -8,4 +8,6 @@ import { webProbes } from './web.ts';
 
 export const PROBES = { ...webProbes, ...intlProbes, ...cryptoProbes };
 
-export const observe = (name: string, seed: number) => observeProbe(PROBES[name]!, seed);
+export function observe(name: string, seed: number, probes = PROBES): Promise<string> {
+  return observeProbe(probes[name]!, seed);
+}
