@@ -12,6 +12,7 @@ import { bundleWithGlobals, nodeSetup } from './node-globals.js';
 import { FOLDER, PARTS } from './node-modules.js';
 import { mapNodeModules, packageOf, platformPackages } from './packages.js';
 import { isOwnFile } from './source-lines.js';
+import { stripeWebhooks } from './stripe.js';
 import { OPENING, withoutAsync } from './top-level-await.js';
 
 /**
@@ -88,6 +89,7 @@ export async function bundleTests(outdir) {
       ...options,
       plugins: [
         platformPackages,
+        stripeWebhooks,
         { name: 'globals', setup: (build) => separateGlobals(build, guest.nodeGlobals) },
         { name: 'packages', setup: (build) => resolveAsGuest(build, guest.inputs) },
       ],

@@ -7,10 +7,12 @@ import { globalsIn, platformOf, SUBTLE, TIMER_GLOBALS, WEB_GLOBALS } from './glo
 import { intlOf, intlSetup } from './intl.js';
 import { nodeSetup, setupPlugin } from './node-globals.js';
 import { platformPackages } from './packages.js';
+import { stripeWebhooks } from './stripe.js';
 
 /**
  * A feature is used if its `module` is in the bundle, the code matches its `pattern`, or an
- * application names one of its `globals`. Its `setup` defines those, and its `glue` provides its exports.
+ * application names one of its `globals`. Its `setup` defines those, and its `glue` provides its
+ * exports.
  */
 const FEATURES = [
   { setup: 'globals.ts', glue: 'exports.ts', exports: ['vnode', 'batch', 'service'] },
@@ -117,7 +119,12 @@ export function optionsOf({ imports, exports, platform, intl, nodeGlobals }) {
     minifyWhitespace: true,
     lineLimit: 200,
     external: ['vnode:*', 'wasi:*'],
-    plugins: [setupPlugin(nodeSetup(nodeGlobals)), { name: 'world', setup }, platformPackages],
+    plugins: [
+      setupPlugin(nodeSetup(nodeGlobals)),
+      { name: 'world', setup },
+      platformPackages,
+      stripeWebhooks,
+    ],
     supported: exports.includes('app') ? WITHOUT_ASYNC : {},
   };
 }

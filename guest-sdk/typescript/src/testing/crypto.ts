@@ -91,7 +91,8 @@ const FUNCTIONS: Native = {
     check('the derived key', length, 255 * HASH_SIZES[hash]);
     const [secret, blocks] = [FUNCTIONS.hmac(hash, salt, key), [new Uint8Array()] as Bytes[]];
     for (let i = 0; i * HASH_SIZES[hash] < length; i++) {
-      blocks.push(FUNCTIONS.hmac(hash, secret, Buffer.concat([blocks[i]!, info, Buffer.of(i + 1)])));
+      const input = Buffer.concat([blocks[i]!, info, Buffer.of(i + 1)]);
+      blocks.push(FUNCTIONS.hmac(hash, secret, input));
     }
     return Buffer.concat(blocks, length);
   },

@@ -54,15 +54,18 @@ function nistKeyOf(curve: Curve, bytes: Bytes): node.ECDH {
 
 /** The inverse modulo a prime, by Fermat's little theorem. */
 function inverse(number: bigint, prime: bigint): bigint {
-  const step = (power: bigint, bit: string) => (power * power * (bit === '1' ? number : 1n)) % prime;
+  const step = (power: bigint, bit: string) =>
+    (power * power * (bit === '1' ? number : 1n)) % prime;
   return [...(prime - 2n).toString(2)].reduce(step, 1n);
 }
 
 /** ECDSA as in RFC 6979, because Node draws a random nonce. It is not constant-time. */
 function signDeterministically(curve: Curve, digest: Bytes, privateKey: Bytes): Bytes {
   const [{ bits, hash, order }, size] = [NIST[curve]!, sizeOf(curve)];
-  const toBytes = (number: bigint) => Buffer.from(number.toString(16).padStart(2 * size, '0'), 'hex');
-  const leftmost = (bytes: Bytes) => toNumber(bytes) >> BigInt(Math.max(bytes.length * 8 - bits, 0));
+  const toBytes = (number: bigint) =>
+    Buffer.from(number.toString(16).padStart(2 * size, '0'), 'hex');
+  const leftmost = (bytes: Bytes) =>
+    toNumber(bytes) >> BigInt(Math.max(bytes.length * 8 - bits, 0));
   const message = leftmost(digest) % order;
 
   const { length } = node.createHash(hash).digest();

@@ -7,7 +7,8 @@ import { CERTIFICATE, KEYS } from './keys.ts';
 
 type Kind = keyof typeof KEYS;
 
-const hashOf = (dice: Dice) => dice.pick('md5', 'SHA1', 'sha224', 'sha-256', 'sha384', 'RSA-SHA512');
+const hashOf = (dice: Dice) =>
+  dice.pick('md5', 'SHA1', 'sha224', 'sha-256', 'sha384', 'RSA-SHA512');
 const damaged = (data: Uint8Array) => Uint8Array.from(data, (byte, i) => byte ^ Number(i === 9));
 
 export const pemOf = (kind: Kind) =>

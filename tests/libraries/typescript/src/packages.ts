@@ -30,6 +30,8 @@ import * as v from 'valibot';
 import YAML from 'yaml';
 import * as z from 'zod';
 
+import { TOKEN_USES } from './tokens.ts';
+
 dayjs.extend(utc);
 dayjs.extend(timezone);
 
@@ -43,6 +45,8 @@ const HEADING = await marked('# A', { async: true });
 const oneAtATime = pLimit(1);
 
 export const USES: Record<string, (api: string) => unknown> = {
+  ...TOKEN_USES,
+
   async openai(baseURL) {
     const client = new OpenAI({ apiKey: 'key', baseURL });
     const deltas = [];

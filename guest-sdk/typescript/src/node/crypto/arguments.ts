@@ -65,7 +65,7 @@ export function callBack<T>(callback: Callback<T>, compute: () => T): void {
 
 function later(action: () => void): void {
   if (!activeTask && running.transaction !== NO_TRANSACTION) {
-    throw new Error('a command is synchronous, so it cannot take a callback; use the Sync function');
+    throw new Error('a command is synchronous, so no callback can run; use the Sync function');
   }
   queueMicrotask(action);
 }

@@ -1,5 +1,7 @@
 // AES, one part of a message at a time.
 
+import type * as Node from 'node:string_decoder';
+
 import { EMPTY, native, type Mode } from '../../crypto/native.ts';
 import { joined } from '../../web/idl.ts';
 import { coded } from '../errors.ts';
@@ -29,7 +31,7 @@ abstract class Aes {
   /** The input that CBC has not used yet. In GCM, all input, from which the end gets the tag. */
   #kept: Bytes[] = [];
   readonly #associated: Bytes[] = [];
-  #decoder: InstanceType<typeof StringDecoder> | undefined;
+  #decoder: Node.StringDecoder | undefined;
   protected isFinished = false;
   protected readonly tagLength: number | undefined;
   protected tag: Bytes | undefined;
@@ -138,7 +140,8 @@ abstract class Aes {
   /** A character or a group of Base64 may span two parts. */
   #decoderFor(encoding?: string) {
     if (!encoding || encoding === 'buffer') return undefined;
-    return (this.#decoder ??= new StringDecoder(encoding as BufferEncoding));
+    const Decoder = StringDecoder as unknown as typeof Node.StringDecoder;
+    return (this.#decoder ??= new Decoder(encoding as BufferEncoding));
   }
 }
 

@@ -9,7 +9,7 @@ import { secretOf } from './key-object.ts';
 type Pbkdf2 = [password: unknown, salt: unknown, iterations: number, length: number, hash: string];
 type Hkdf = [hash: string, key: unknown, salt: unknown, info: unknown, length: number];
 
-type ScryptOptions = Partial<
+type Costs = Partial<
   Record<'N' | 'r' | 'p' | 'cost' | 'blockSize' | 'parallelization' | 'maxmem', number>
 >;
 
@@ -19,21 +19,24 @@ export function pbkdf2Sync(...[password, salt, iterations, length, hash]: Pbkdf2
   return toBuffer(native().pbkdf2(hashOf(hash), ...inputs, ...sizes));
 }
 
-export function pbkdf2(...[password, salt, rounds, length, hash, done]: [...Pbkdf2, Callback<Bytes>]) {
+export function pbkdf2(...args: [...Pbkdf2, Callback<Bytes>]): void {
+  const [password, salt, rounds, length, hash, done] = args;
   callBack(done, () => pbkdf2Sync(password, salt, rounds, length, hash));
 }
 
 export function hkdfSync(...[name, key, salt, info, length]: Hkdf): ArrayBufferLike {
   const [hash, secret] = [hashOf(name), secretOf(key)];
   const size = integerOf('length', length, 0, 255 * HASH_SIZES[hash]);
-  return native().hkdf(hash, secret, bytesOf('salt', salt), bytesOf('info', info), size).slice().buffer;
+  const derived = native().hkdf(hash, secret, bytesOf('salt', salt), bytesOf('info', info), size);
+  return derived.slice().buffer;
 }
 
-export function hkdf(...[hash, key, salt, info, length, done]: [...Hkdf, Callback<ArrayBufferLike>]) {
+export function hkdf(...args: [...Hkdf, Callback<ArrayBufferLike>]): void {
+  const [hash, key, salt, info, length, done] = args;
   callBack(done, () => hkdfSync(hash, key, salt, info, length));
 }
 
-export function scryptSync(password: unknown, salt: unknown, length: number, options?: ScryptOptions) {
+export function scryptSync(password: unknown, salt: unknown, length: number, options?: Costs) {
   const { N, cost, r: width, blockSize, p: passes, parallelization, maxmem } = options ?? {};
   // As in Node, 0 selects the default.
   const n = integerOf('N', N ?? cost ?? 0) || 16_384;
@@ -51,7 +54,7 @@ export function scrypt(
   password: unknown,
   salt: unknown,
   length: number,
-  ...rest: [ScryptOptions | undefined, Callback<Bytes>] | [Callback<Bytes>]
+  ...rest: [Costs | undefined, Callback<Bytes>] | [Callback<Bytes>]
 ): void {
   const [options, done] = rest.length === 1 ? [undefined, rest[0]] : rest;
   callBack(done, () => scryptSync(password, salt, length, options));

@@ -129,7 +129,7 @@ export function findPem(text: string, mustBePrivate: boolean) {
   };
 }
 
-function writeDer(key: Key, structure: unknown): Bytes {
+function writeDer(key: Key, structure?: string): Bytes {
   const [chosen, { d, n, y }] = [chosenFor(curveOf(key)), key.material];
   const [params, algorithm] = chosen;
   const write = (type: 'private' | 'public') => algorithm.codec!.write(type, key.material);
@@ -142,7 +142,7 @@ function writeDer(key: Key, structure: unknown): Bytes {
     const point = encode(SECOND_OPTION, encode(BITS, ZERO, write('public')));
     return encode(SEQUENCE, integer(Uint8Array.of(1)), encode(OCTETS, d), curve, point);
   }
-  throw wrongOption(`this key cannot be exported as the type ${String(structure)}`);
+  throw wrongOption(`this key cannot be exported as the type ${structure}`);
 }
 
 export function exportAs(key: Key, { format, type, cipher }: ExportOptions = {}): unknown {

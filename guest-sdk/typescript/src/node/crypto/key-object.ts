@@ -56,12 +56,12 @@ export class KeyObject {
 
   equals(other: unknown): boolean {
     if (!(other instanceof KeyObject)) throw wrongType('otherKeyObject', 'a KeyObject');
-    if (other.type !== this.type || other.asymmetricKeyType !== this.asymmetricKeyType) return false;
+    if (this.asymmetricKeyType !== other.asymmetricKeyType) return false;
     const numbers = (key: KeyObject) => {
       const { material } = KeyObject.open(key);
       return joined(Object.keys(material).sort().map((name) => material[name]!));
     };
-    return native().equal(numbers(this), numbers(other));
+    return this.type === other.type && native().equal(numbers(this), numbers(other));
   }
 
   get [Symbol.toStringTag](): string {

@@ -19,7 +19,7 @@ export function randomBytes(size: number, done?: Callback<Bytes>) {
 /** `offset` and `size` count elements. */
 export function randomFillSync<T>(array: T, offset = 0, size?: number): T {
   if (!isBufferSource(array)) throw wrongType('buf', 'a Buffer or a typed array');
-  const [bytes, width] = [viewOf(array), (array as Partial<Bytes>).BYTES_PER_ELEMENT ?? 1];
+  const [bytes, width] = [viewOf(array), Number(Reflect.get(array, 'BYTES_PER_ELEMENT') ?? 1)];
   const left = bytes.length / width - integerOf('offset', offset, 0, bytes.length / width);
   const end = offset + integerOf('size', size ?? left, 0, left);
   fillRandomly(bytes.subarray(offset * width, end * width));
@@ -46,6 +46,7 @@ function integerBetween(min: unknown, max: unknown): number {
 export function randomInt(...args: (number | Callback<number> | undefined)[]) {
   const done = args.find((arg) => typeof arg === 'function');
   const [first, second] = args.filter((arg) => arg !== done);
-  const compute = () => (second === undefined ? integerBetween(0, first) : integerBetween(first, second));
+  const compute = () =>
+    second === undefined ? integerBetween(0, first) : integerBetween(first, second);
   return done ? callBack(done, compute) : compute();
 }

@@ -26,7 +26,7 @@ export const constants = {
 function hashFor(key: Key, algorithm: unknown): Hash {
   const kind = kindOf(key);
   if (kind === 'x25519' || (kind === 'ed25519' && algorithm)) {
-    throw unsupported(`this signature with ${kind}`, 'use an ed25519 key and null as the algorithm');
+    throw unsupported(`this signature with ${kind}`, 'use ed25519 with null as the algorithm');
   }
   return hashOf(algorithm ?? 'sha256');
 }
@@ -50,7 +50,8 @@ function isInDer(key: Key, { dsaEncoding = 'der' }: KeyInput): boolean {
 }
 
 function toDer(signature: Bytes): Bytes {
-  const halves = [signature.subarray(0, signature.length / 2), signature.slice(signature.length / 2)];
+  const size = signature.length / 2;
+  const halves = [signature.subarray(0, size), signature.subarray(size)];
   return encode(SEQUENCE, ...halves.map((half) => integer(unsigned(half))));
 }
 
@@ -80,7 +81,9 @@ function signBytes(algorithm: unknown, data: Bytes, given: unknown): Bytes {
 function verifyBytes(algorithm: unknown, data: Bytes, given: unknown, signature: Bytes): boolean {
   const [input, key] = [inputOf(given), KeyObject.open(createPublicKey(given))];
   const hash = hashFor(key, algorithm);
-  if (kindOf(key) === 'rsa') return verifyRsa(key, hash, data, signature, saltLengthOf(input, hash));
+  if (kindOf(key) === 'rsa') {
+    return verifyRsa(key, hash, data, signature, saltLengthOf(input, hash));
+  }
   const plain = isInDer(key, input) ? fromDer(signature, key.material.x!.length) : signature;
   return verifyOnCurve(key, hash, data, plain);
 }

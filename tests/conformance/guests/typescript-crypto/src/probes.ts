@@ -13,7 +13,7 @@ export const PROBES = { ...cryptoProbes, ...SYNCHRONOUS };
 
 // The build computes these, except for the hash that stays open.
 const seed = node.createHash('sha256').update('seed').digest();
-const key = crypto.subtle.importKey('raw', seed, { name: 'HMAC', hash: 'SHA-256' }, false, ['sign']);
+const key = crypto.subtle.importKey('raw', seed, { name: 'HMAC', hash: 'SHA-1' }, false, ['sign']);
 const signingKey = node.createPrivateKey(pemOf('P-256'));
 const begun = node.createHash('md5').update(new Uint8Array(1 << 21));
 const instance = node.createHash('sha1').update(`${Date.now()} ${Math.random()}`).digest('hex');
