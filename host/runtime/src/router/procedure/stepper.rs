@@ -99,6 +99,11 @@ impl<'a> Stepper<'a> {
         self.used
     }
 
+    /// See [`Execution::has_left_log`].
+    pub(super) fn has_left_log(&self) -> bool {
+        self.execution.as_ref().is_some_and(Execution::has_left_log)
+    }
+
     /// Makes this run depend on all inputs that the other one has used.
     pub(super) fn share_usage(&mut self, other: &Stepper<'_>) {
         self.used |= other.used;
@@ -292,7 +297,8 @@ impl<'a> Stepper<'a> {
             });
             let version = execution.version();
             // These threads compete for cores, so wall-clock time would prolong the isolation.
-            if done.step.is_err() || execution.slowest_round() > INLINE_BUDGET {
+            let is_unfit = execution.slowest_round() > INLINE_BUDGET || execution.has_blocked();
+            if done.step.is_err() || is_unfit {
                 version.procedures.isolate(number);
             }
             match &done.step {
