@@ -14,7 +14,7 @@ fn a_guest_gets_the_results_of_node() {
         return;
     };
     // One check waits until a command has used up this CPU time.
-    let flags = ["--ring-size=8", "--command-budget=2s"];
+    let flags = ["--ring-size=8", "--command-budget=1s"];
     let node = Starter::new(&[&["--vnode", arg(&file)], &flags[..]].concat()).start();
     let mut script = Command::new("node");
     script.arg(file.with_file_name("crypto-compare.mjs"));

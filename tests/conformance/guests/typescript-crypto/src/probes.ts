@@ -7,7 +7,14 @@ import * as probes from '../../../../../guest-sdk/typescript/tests/probes/node-c
 
 export * from '../../../../../guest-sdk/typescript/tests/probes/dice.ts';
 
-export const { pemOf } = probes;
+const { pemOf } = probes;
+
+export const SIGNING_KEYS = [
+  { key: pemOf('RSA'), padding: node.constants.RSA_PKCS1_PSS_PADDING },
+  ...(['P-256', 'P-384', 'P-521'] as const).map(
+    (curve) => ({ key: pemOf(curve), dsaEncoding: 'ieee-p1363' }) as const,
+  ),
+];
 export const SYNCHRONOUS = probes.nodeCryptoProbes(node);
 export const PROBES = { ...cryptoProbes, ...SYNCHRONOUS };
 
