@@ -63,7 +63,8 @@ test('a save reuses the interpreter, which has only the interfaces that the gues
   assert.equal(second.stdout, 'built target/guest.wasm\n');
   assert.ok(first.bytes.slice(0, first.at) === second.bytes.slice(0, second.at));
   assert.match(second.bytes.slice(second.at), /"again"/);
-  const optional = /vnode:host\/(app|crypto|migration|outbound|request|signatures|source|workflows)@/g;
+  const optional =
+    /vnode:host\/(app|crypto|migration|outbound|request|signatures|source|workflows)@/g;
   assert.deepEqual(new Set(first.bytes.match(optional)), new Set(['vnode:host/source@']));
 });
 
