@@ -33,7 +33,7 @@ export function service(declaration: Declaration): Service {
   }
   const specs = Object.entries(commands).map(([name, command]) => specOf(name, command));
   const start = () => {
-    environment.check?.();
+    for (const check of environment.checks) check();
     init();
   };
   return { name, consistency, init: start, specs, migration };

@@ -86,11 +86,14 @@ test("top-level code gets a guest's globals, and its tests keep Node's", (t) => 
      export const hash = await crypto.subtle.digest('SHA-1', Uint8Array.of());
      export const kept = fetch;
      export const open = () => new MessageChannel();
-     export const format = (tag: string) => [1e3.toLocaleString('de'), 1e3.toLocaleString(tag)];`,
+     export const plural = (tag: string) => new Intl.PluralRules(tag).select(22);
+     export const caught = (tag: string) => { try { return format(tag); } catch { return tag; } };
+     export const format = (tag: string) => [1e3.toLocaleString('de'), 1e3.toLocaleString(tag)];
+     caught('cs');`,
     `import assert from 'node:assert';
      import { app } from 'vnode-sdk';
      import { TestNode } from 'vnode-sdk/testing';
-     import { format, hash, kept, open, ready } from '../src/index.ts';
+     import { caught, format, hash, kept, open, plural, ready } from '../src/index.ts';
      await new Promise((resolve) => setImmediate(resolve));
      assert.equal(hash.byteLength, 20);
      const node = new TestNode(app({ name: 'a' }));
@@ -99,7 +102,10 @@ test("top-level code gets a guest's globals, and its tests keep Node's", (t) => 
      assert.equal(node.run(async () => Buffer.from(await ready).toString()), 'worker');
      assert.throws(() => node.run(open), /MessageChannel is not defined/);
      assert.deepEqual(node.run(() => format('en')), ['1.000', '1,000']);
-     assert.throws(() => node.run(() => format('fr')), /"locales": ."fr".* to package.json/);`,
+     assert.throws(() => node.run(() => format('fr')), /"locales": ."fr".* to package.json/);
+     assert.deepEqual(node.run(() => ['pl', 'pl-PL', 'de'].map(plural)), ['few', 'few', 'other']);
+     node.run(() => ['it', 'nl', 'it'].map(caught));
+     assert.deepEqual(node.logs.join().match(/(?<=\\[")\\w+/g), ['cs', 'fr', 'it', 'nl']);`,
   );
   assert.equal(status, 0, stdout + stderr);
 });

@@ -1,1 +1,3 @@
-export { default } from 'vnode-sdk/eslint.config.js';
+import config from 'vnode-sdk/eslint.config.js';
+
+export default [{ ignores: ['common/target'] }, ...config];

@@ -12,14 +12,23 @@ host=${HOST_BINARY:-$root/target/debug/host}
 for project in "$sdk" .; do
   (cd "$project" && npm install --loglevel error --no-audit --no-fund --ignore-scripts) || exit
 done
-node "$sdk/tools/cli.js" lint && node "$sdk/tools/cli.js" build --strict || exit
-"$sdk/node_modules/.bin/esbuild" tests/compare.ts --bundle --packages=external --platform=node \
-  --format=esm --outfile=target/compare.js --log-level=error || exit
+node "$sdk/tools/cli.js" lint || exit
 
-# One guest has all the packages, and a probe makes several signatures in one round.
-start_node libraries --vnode target/libraries.wasm --ring-size 8 --web 127.0.0.1:0 \
-  --component-bytes-max 64MiB --memory-per-vnode 256MiB --command-budget 5s \
-  --web-client-rate-max 100000
-web=$(sed -n 's/^web *\(http:[^ ]*\).*/\1/p' "$work/libraries.log")
-TZ=UTC LC_ALL=en_US.UTF-8 VNODE_ENDPOINT=$node_http \
-  node --test-reporter=spec target/compare.js "$host" "$web"
+# compare NAME PROJECT TEST
+compare() {
+  (cd "$2" && node "$sdk/tools/cli.js" build --strict) || return
+  "$sdk/node_modules/.bin/esbuild" "tests/$3.ts" --bundle --packages=external --platform=node \
+    --format=esm --outfile="target/$3.js" --log-level=error || return
+  # A guest has dozens of packages, and a probe makes several signatures in one round.
+  start_node "$1" --vnode "$2/target/$1.wasm" --ring-size 8 --web 127.0.0.1:0 \
+    --component-bytes-max 64MiB --memory-per-vnode 256MiB --command-budget 5s \
+    --web-client-rate-max 100000
+  web=$(sed -n 's/^web *\(http:[^ ]*\).*/\1/p' "$work/$1.log")
+  TZ=UTC LC_ALL=en_US.UTF-8 VNODE_ENDPOINT=$node_http \
+    node --test-reporter=spec "target/$3.js" "$host" "$web"
+}
+
+status=0
+compare libraries . compare || status=1
+compare common common compare-common || status=1
+exit $status

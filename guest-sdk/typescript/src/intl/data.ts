@@ -4,6 +4,7 @@
 // read the data from Node's ICU: the build stores whole tables for a guest's locales, and the kit
 // asks for one entry at a time.
 
+import { environment } from '../environment.ts';
 import { NO_TRANSACTION, running } from '../host.ts';
 import type { TABLES } from './icu/tables.ts';
 
@@ -20,12 +21,17 @@ export interface Source {
 
 export const DEFAULT_LOCALE = 'en-US';
 
+const REPORTED_MAX = 256;
+const TAG_LENGTH_MAX = 64;
+
 let source: Source;
-let hasWarned = false;
+const reported = new Set<string>();
+const missedAtTopLevel = new Set<string>();
 const entries = new Map<string, unknown>();
 
 export function setSource(given: Source): void {
   source = { ...given, locales: given.locales?.map(inUsualCase) };
+  environment.checks.push(() => missedAtTopLevel.forEach(report));
 }
 
 /** Undefined if the table has no such key. */
@@ -47,25 +53,36 @@ function inUsualCase(tag: string): string {
     .replace(/(?<=^\w+-)[a-z](?=\w{3}\b)|(?<=^\w+(-\w{4})?-)\w\w\b/g, (one) => one.toUpperCase());
 }
 
-export function supportedLocalesOf(locales: Locales = []): string[] {
-  const isIncluded = (tag: string) => tag === 'en' || (source.locales?.includes(tag) ?? true);
-  return [locales].flat().map(String).map(inUsualCase).filter(isIncluded);
+export const tagsOf = (locales: Locales = []) => [locales].flat().map(String).map(inUsualCase);
+
+const isIncluded = (tag: string) => tag === 'en' || (source.locales?.includes(tag) ?? true);
+
+export const supportedLocalesOf = (locales?: Locales) => tagsOf(locales).filter(isIncluded);
+
+function lackOf(tags: string[]): string {
+  const list = JSON.stringify(tags);
+  return `the guest lacks a locale; add "vnode": {"locales": ${list}} to package.json`;
+}
+
+/** Packages catch the error and go on in English, so the log has each locale that is missing. */
+function report(tag: string): void {
+  if (running.transaction === NO_TRANSACTION) return void missedAtTopLevel.add(tag);
+  if (reported.has(tag)) return;
+  // A client can choose the locale.
+  if (reported.size >= REPORTED_MAX) reported.clear();
+  reported.add(tag);
+  running.transaction.log('warn', lackOf([tag]));
 }
 
 /** The standard would fall back to English, which is a wrong answer. */
 export function resolveLocale(locales: Locales): string {
   if (locales === undefined || locales === 'default') return DEFAULT_LOCALE;
-  if (Array.isArray(locales) && locales.length === 0) return DEFAULT_LOCALE;
-  const [locale] = supportedLocalesOf(locales);
+  const tags = tagsOf(locales);
+  if (tags.length === 0) return DEFAULT_LOCALE;
+  const locale = tags.find(isIncluded);
+  if (locale !== tags[0]) report(tags[0]!.slice(0, TAG_LENGTH_MAX));
   if (locale) return locale;
-  const list = JSON.stringify([locales].flat().map(String));
-  const message = `the guest lacks a locale; add "vnode": {"locales": ${list}} to package.json`;
-  // Packages such as i18next catch the error, and go on in English.
-  if (!hasWarned && running.transaction !== NO_TRANSACTION) {
-    hasWarned = true;
-    running.transaction.log('warn', message);
-  }
-  throw new RangeError(message);
+  throw new RangeError(lackOf(tags));
 }
 
 /** Writes the ASCII digits of a text in a locale's own. */

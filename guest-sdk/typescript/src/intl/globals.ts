@@ -22,7 +22,8 @@ export function intlMembers(source: Source, modules: Module[]): Members[] {
   for (const [name, type] of modules.flatMap(({ classes = {} }) => Object.entries(classes))) {
     // The older classes also work without `new`.
     const apply = (_: unknown, __: unknown, args: never[]) => new type(...args);
-    Intl[name] = new Proxy(Object.assign(type, { supportedLocalesOf }), { apply });
+    if (!('supportedLocalesOf' in type)) Object.assign(type, { supportedLocalesOf });
+    Intl[name] = new Proxy(type, { apply });
     Object.defineProperties(type.prototype, {
       constructor: { value: Intl[name] },
       [Symbol.toStringTag]: { value: `Intl.${name}` },

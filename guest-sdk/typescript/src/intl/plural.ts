@@ -3,16 +3,25 @@
 import * as categories from 'make-plural/pluralCategories';
 import * as rules from 'make-plural/plurals';
 
-import { resolveLocale, type Locales } from './data.ts';
+import { DEFAULT_LOCALE, resolveLocale, tagsOf, type Locales } from './data.ts';
 import { decimalOf, precisionOf, round, written, type Precision } from './decimal.ts';
 import { choice, lacking, type Options } from './options.ts';
 
 /** What to write for each category, or for an exact number. */
 export type Forms<T> = [category: string, form: T][];
 
+const keyOf = (locale: string) => (locale.startsWith('pt-PT') ? 'pt_PT' : locale.split('-')[0]!);
+const hasRules = (locale: string) => Object.hasOwn(rules, keyOf(locale));
+
 function languageOf(locale: string): keyof typeof rules {
-  const language = locale.startsWith('pt-PT') ? 'pt_PT' : locale.split('-')[0]!;
-  return language in rules ? (language as keyof typeof rules) : lacking(`plurals in ${locale}`);
+  return hasRules(locale) ? (keyOf(locale) as keyof typeof rules) : lacking(`plurals in ${locale}`);
+}
+
+/** The package has the rules of every language, so a guest need not list the locale. */
+function localeOf(locales: Locales): string {
+  // It is no language, but the last one that i18next tries.
+  if (locales === 'dev') return DEFAULT_LOCALE;
+  return tagsOf(locales).find(hasRules) ?? resolveLocale(locales);
 }
 
 /** `number` is as it is written, since 1 and 1.0 may differ. */
@@ -28,7 +37,11 @@ export class PluralRules {
 
   constructor(locales?: Locales, options: Options = {}) {
     const type = choice(options, 'type', ['cardinal', 'ordinal']) ?? 'cardinal';
-    this.#options = { locale: resolveLocale(locales), type, ...precisionOf(options, 0, 3) };
+    this.#options = { locale: localeOf(locales), type, ...precisionOf(options, 0, 3) };
+  }
+
+  static supportedLocalesOf(locales?: Locales): string[] {
+    return tagsOf(locales).filter(hasRules);
   }
 
   select(value: number): string {

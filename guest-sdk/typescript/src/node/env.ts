@@ -36,7 +36,7 @@ function names(): string[] {
   return [...all].filter((name) => get(name) !== undefined);
 }
 
-environment.check = () => {
+environment.checks.push(() => {
   const next = 'runs in the build, without the settings; move it into a handler or into `init`';
   for (const name of [...readEarly].filter(isSet)) {
     const message = `top-level code has read process.env.${name}, but it ${next}`;
@@ -46,7 +46,7 @@ environment.check = () => {
   if (isListedEarly && settings().length > 0) {
     log.warn(`top-level code has listed process.env, but it ${next}`);
   }
-};
+});
 
 function set(name: string | symbol, value: string | undefined): true {
   if (typeof name === 'string') assigned.set(name, value);

@@ -40,11 +40,11 @@ export function once(source: Source, name: Name, options?: Options): Promise<unk
       stop();
       resolve(args);
     };
-    const fail = (error: unknown) => {
+    const fail = (error: Error) => {
       stop();
       reject(error);
     };
-    const stop = watch(source, name, take, fail, options);
+    const stop = watch(source, name, take, fail as Listener, options);
   });
 }
 

@@ -59,7 +59,8 @@ export class Blob {
 
   /** Uses the global, so that a guest without streams does not contain them. */
   stream(): ReadableStream<Uint8Array> {
-    return new ReadableStream<Uint8Array>({
+    return new ReadableStream({
+      type: 'bytes',
       start: (controller) => {
         if (this.size > 0) controller.enqueue(this.#content.slice());
         controller.close();

@@ -4,10 +4,11 @@ import { fromBytes, fromText, toBytes } from '../binary.ts';
 import { Blob } from './blob.ts';
 import { decodeForm, encodeForm, FormData } from './form-data.ts';
 import type { Headers } from './headers.ts';
-import { readAll, type ByteStream } from './host-body.ts';
-import { isBufferSource, viewOf, type BufferSource } from './idl.ts';
+import { bytesOf, moved, readAll, type ByteStream } from './host-body.ts';
+import { isBufferSource, toDomString, viewOf, type BufferSource } from './idl.ts';
+import { mimeTypeOf } from './mime.ts';
 import { URLSearchParams } from './search-params.ts';
-import { isDisturbed, markConsumed, streams } from './streams.ts';
+import { byteStream, isDisturbed, markConsumed, streams } from './streams.ts';
 
 export type BodyInit =
   | string | BufferSource | Blob | FormData | URLSearchParams | AsyncIterable<Uint8Array> | null;
@@ -17,6 +18,22 @@ type Content = Uint8Array | ByteStream | null;
 
 const URL_ENCODED = 'application/x-www-form-urlencoded;charset=UTF-8';
 const USED = 'the body has already been read, or has a reader; clone() it first';
+
+/** Like Node, it takes strings too, which Node's own streams may give. */
+function streamOfChunks(chunks: AsyncIterable<unknown>): ByteStream {
+  const iterator = chunks[Symbol.asyncIterator]();
+  async function next(): Promise<Uint8Array | undefined> {
+    const result = await iterator.next();
+    return result.done ? undefined : new Uint8Array(bytesOf(result.value));
+  }
+  return byteStream(next, () => iterator.return?.());
+}
+
+function streamOfBytes(bytes: Uint8Array): ByteStream {
+  // Reading detaches a chunk's buffer, and `bytes()` may have returned this one.
+  const chunks = [bytes.slice()];
+  return byteStream(() => chunks.pop());
+}
 
 function contentOf(init: BodyInit, headers: Headers): Content {
   if (init === null) return null;
@@ -30,13 +47,13 @@ function contentOf(init: BodyInit, headers: Headers): Content {
   if (init instanceof Blob) type = init.type;
   else if (init instanceof URLSearchParams) type = URL_ENCODED;
   else if (typeof init === 'object') {
-    if (Symbol.asyncIterator in init) return streams.ReadableStream.from(init);
+    if (Symbol.asyncIterator in init) return streamOfChunks(init);
     if (String(init) === '[object Object]') {
       throw new TypeError('a body cannot be a plain object; use JSON.stringify');
     }
   }
   if (type && !headers.has('content-type')) headers.set('content-type', type);
-  return init instanceof Blob ? Blob.contentOf(init).slice() : toBytes(fromText(String(init)));
+  return init instanceof Blob ? Blob.contentOf(init).slice() : toBytes(fromText(toDomString(init)));
 }
 
 export class Body {
@@ -56,13 +73,19 @@ export class Body {
     return content;
   }
 
-  /** The content for a clone. */
-  protected static copy(body: Body): Content {
-    const content = body.#unused();
-    if (content === null || content instanceof Uint8Array) return content;
-    const [kept, copy] = content.tee();
-    body.#content = kept;
-    return copy;
+  protected static exists(body: Body): boolean {
+    return body.#content !== null;
+  }
+
+  protected static move(from: Body, to: Body): void {
+    const content = Body.take(from);
+    to.#content = content instanceof streams.ReadableStream ? moved(content) : content;
+  }
+
+  protected static copy(from: Body, to: Body): void {
+    const content = from.#unused();
+    if (content === null || content instanceof Uint8Array) to.#content = content?.slice() ?? null;
+    else [from.#content, to.#content] = content.tee();
   }
 
   get headers(): Headers {
@@ -72,7 +95,7 @@ export class Body {
   get body(): ByteStream | null {
     const content = this.#content;
     if (!(content instanceof Uint8Array)) return content;
-    this.#content = streams.ReadableStream.from(content.length > 0 ? [content] : []);
+    this.#content = streamOfBytes(content);
     if (this.#isTaken) markConsumed(this.#content);
     return this.#content;
   }
@@ -100,12 +123,13 @@ export class Body {
   }
 
   async blob(): Promise<Blob> {
-    const type = this.#headers.get('content-type')?.replace(/\s*;\s*/g, ';');
-    return new Blob([await this.bytes()], { type });
+    const bytes = await this.bytes();
+    return new Blob([bytes], { type: mimeTypeOf(this.#headers.get('content-type') ?? '') });
   }
 
   async formData(): Promise<FormData> {
-    return decodeForm(this.#headers.get('content-type') ?? '', fromBytes(await this.bytes()));
+    const bytes = await this.bytes();
+    return decodeForm(this.#headers.get('content-type') ?? '', fromBytes(bytes));
   }
 
   #unused(): Content {

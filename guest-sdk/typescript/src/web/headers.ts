@@ -1,28 +1,91 @@
 // The standard `Headers`. The package headers-polyfill would drop invalid values without an error.
 
-export type HeadersInit = Iterable<readonly string[]> | Record<string, string>;
+import { isObject, needArguments, toDomString } from './idl.ts';
+
+export type HeadersInit = Iterable<Iterable<string>> | Record<string, string>;
+
+type Pair = [name: string, value: string];
 
 export const TOKEN = /^[\w!#$%&'*+.^`|~-]+$/;
 
-function checkedName(name: string): string {
-  if (TOKEN.test(name)) return `${name}`.toLowerCase();
+const NOT_IN_VALUE = /[\0\n\r\p{Surrogate}]/u;
+
+function checkedName(given: unknown): string {
+  const name = toDomString(given);
+  if (TOKEN.test(name)) return name.toLowerCase();
   throw new TypeError(`${JSON.stringify(name)} is not a valid header name`);
 }
 
-function checkedValue(name: string, value: string): string {
-  const trimmed = /[^\t\n\r ](.*[^\t\n\r ])?/s.exec(value)?.[0] ?? '';
-  if (!/[\0\n\r\p{Surrogate}]/u.test(trimmed)) return trimmed;
+function checkedValue(name: string, value: unknown): string {
+  const trimmed = /[^\t\n\r ](.*[^\t\n\r ])?/s.exec(toDomString(value))?.[0] ?? '';
+  if (!NOT_IN_VALUE.test(trimmed)) return trimmed;
   throw new TypeError(`the header ${name} has a line break or another invalid character`);
 }
 
+function pairsOf(init: unknown): unknown[][] {
+  if (!isObject(init)) throw new TypeError('headers must be an object or a list of pairs');
+  const iterate = (init as Partial<Iterable<unknown>>)[Symbol.iterator];
+  if (iterate === undefined || iterate === null) {
+    const isListed = (key: PropertyKey) => Reflect.getOwnPropertyDescriptor(init, key)?.enumerable;
+    return Reflect.ownKeys(init).flatMap((key) =>
+      isListed(key) ? [[checkedName(key), toDomString(Reflect.get(init, key))]] : [],
+    );
+  }
+  return Array.from(init as Iterable<unknown>, (item) => {
+    const pair = isObject(item) ? [...(item as Iterable<unknown>)] : [];
+    if (pair.length === 2) return pair;
+    throw new TypeError('a header must be a pair of a name and a value');
+  });
+}
+
+/** It sees the changes that are made while it runs. */
+class HeadersIterator<T> {
+  readonly #itemAt: (index: number) => T | undefined;
+  #index = 0;
+
+  constructor(itemAt: (index: number) => T | undefined) {
+    this.#itemAt = itemAt;
+  }
+
+  next(): IteratorResult<T, undefined> {
+    const value = this.#itemAt(this.#index);
+    if (value === undefined) return { value: undefined, done: true };
+    this.#index++;
+    return { value, done: false };
+  }
+
+  declare [Symbol.iterator]: () => this;
+}
+
+const BUILT_IN_ITERATOR = Object.getPrototypeOf(Object.getPrototypeOf([].keys())) as object;
+
+Object.defineProperties(Object.setPrototypeOf(HeadersIterator.prototype, BUILT_IN_ITERATOR), {
+  next: { enumerable: true },
+  [Symbol.toStringTag]: { value: 'Headers Iterator', configurable: true },
+});
+
 export class Headers {
   readonly #values = new Map<string, string[]>();
+  #sorted: Pair[] | undefined;
+  #isImmutable = false;
 
-  constructor(init: HeadersInit = []) {
-    for (const pair of Symbol.iterator in init ? init : Object.entries(init)) {
-      if (pair.length !== 2) throw new TypeError('a header must be a pair of a name and a value');
-      this.append(pair[0]!, pair[1]!);
-    }
+  constructor(init?: HeadersInit) {
+    if (init === undefined) return;
+    const isPlainCopy = isObject(init) && #values in init && init[Symbol.iterator] === entries;
+    if (isPlainCopy) for (const [name, value] of init.#pairs()) this.#add(name, value);
+    else for (const [name, value] of pairsOf(init)) this.append(name as string, value as string);
+  }
+
+  /** Headers from the host, which has checked them and decoded their values as UTF-8. */
+  static received(pairs: Iterable<Pair>): Headers {
+    const headers = new Headers();
+    for (const [name, value] of pairs) headers.#add(name.toLowerCase(), value);
+    return headers;
+  }
+
+  /** Makes headers immutable, or only if those that they were copied from are. */
+  static freeze(headers: Headers, original?: Headers): void {
+    headers.#isImmutable = original ? original.#isImmutable : true;
   }
 
   get [Symbol.toStringTag](): string {
@@ -30,25 +93,30 @@ export class Headers {
   }
 
   append(name: string, value: string): void {
-    const key = checkedName(name);
-    this.#values.set(key, [...(this.#values.get(key) ?? []), checkedValue(name, value)]);
+    needArguments(arguments.length, 2);
+    this.#add(checkedName(name), checkedValue(name, value));
   }
 
   set(name: string, value: string): void {
-    this.#values.set(checkedName(name), [checkedValue(name, value)]);
+    needArguments(arguments.length, 2);
+    const [key, checked] = [checkedName(name), checkedValue(name, value)];
+    this.#change().set(key, [checked]);
   }
 
   delete(name: string): void {
-    this.#values.delete(checkedName(name));
+    needArguments(arguments.length, 1);
+    const key = checkedName(name);
+    this.#change().delete(key);
   }
 
   has(name: string): boolean {
+    needArguments(arguments.length, 1);
     return this.#values.has(checkedName(name));
   }
 
   get(name: string): string | null {
-    const key = checkedName(name);
-    return this.#values.get(key)?.join(key === 'cookie' ? '; ' : ', ') ?? null;
+    needArguments(arguments.length, 1);
+    return this.#joined(checkedName(name));
   }
 
   getSetCookie(): string[] {
@@ -56,25 +124,59 @@ export class Headers {
   }
 
   forEach(visit: (value: string, name: string, headers: this) => void, self?: unknown): void {
-    for (const [name, value] of this) visit.call(self, value, name, this);
-  }
-
-  *entries(): Generator<[string, string]> {
-    for (const name of [...this.#values.keys()].sort()) {
-      const values = name === 'set-cookie' ? this.getSetCookie() : [this.get(name)];
-      for (const value of values) if (value !== null) yield [name, value];
+    if (typeof visit !== 'function') throw new TypeError('forEach needs a function');
+    for (let i = 0; i < this.#pairs().length; i++) {
+      const [name, value] = this.#pairs()[i]!;
+      visit.call(self, value, name, this);
     }
   }
 
-  *keys(): Generator<string> {
-    for (const [name] of this) yield name;
+  entries(): IterableIterator<Pair> {
+    return this.#iterator(([name, value]) => [name, value]);
   }
 
-  *values(): Generator<string> {
-    for (const [, value] of this) yield value;
+  keys(): IterableIterator<string> {
+    return this.#iterator(([name]) => name);
   }
 
-  [Symbol.iterator](): Generator<[string, string]> {
-    return this.entries();
+  values(): IterableIterator<string> {
+    return this.#iterator(([, value]) => value);
+  }
+
+  declare [Symbol.iterator]: () => IterableIterator<Pair>;
+
+  #change(): Map<string, string[]> {
+    if (this.#isImmutable) throw new TypeError('these headers are immutable; copy the response');
+    this.#sorted = undefined;
+    return this.#values;
+  }
+
+  #add(key: string, value: string): void {
+    const values = this.#change().get(key);
+    if (values) values.push(value);
+    else this.#values.set(key, [value]);
+  }
+
+  #joined(key: string): string | null {
+    return this.#values.get(key)?.join(key === 'cookie' ? '; ' : ', ') ?? null;
+  }
+
+  #pairs(): Pair[] {
+    const pairsFor = (name: string): Pair[] =>
+      name === 'set-cookie'
+        ? this.#values.get(name)!.map((value) => [name, value])
+        : [[name, this.#joined(name)!]];
+    return (this.#sorted ??= [...this.#values.keys()].sort().flatMap(pairsFor));
+  }
+
+  #iterator<T>(select: (pair: Pair) => T): IterableIterator<T> {
+    return new HeadersIterator((index) => {
+      const pair = this.#pairs()[index];
+      return pair && select(pair);
+    });
   }
 }
+
+const entries = Reflect.get(Headers.prototype, 'entries');
+
+Headers.prototype[Symbol.iterator] = entries;

@@ -7,7 +7,7 @@ import { wholeNumber } from '../check.ts';
 import type { AbortSignal } from './abort.ts';
 import { joined } from './idl.ts';
 import { abort, activeRun, begin, idOf, type Handle } from './operation.ts';
-import { isDisturbed, markConsumed, streams } from './streams.ts';
+import { byteStream, isDisturbed, markConsumed, streams } from './streams.ts';
 
 export type ByteStream = ReadableStream<Uint8Array>;
 
@@ -29,17 +29,8 @@ async function read(body: HostBody, all: boolean): Promise<Uint8Array> {
 }
 
 export function streamOf(body: HostBody): ByteStream {
-  const stream = new streams.ReadableStream<Uint8Array>(
-    {
-      async pull(controller) {
-        const chunk = await read(body, false);
-        if (chunk.length > 0) controller.enqueue(chunk);
-        else controller.close();
-      },
-      cancel: () => abort(body),
-    },
-    { highWaterMark: 0 },
-  );
+  const next = () => read(body, false).then((chunk) => (chunk.length > 0 ? chunk : undefined));
+  const stream = byteStream(next, () => abort(body));
   hostBodies.set(stream, body);
   return stream;
 }
@@ -59,7 +50,24 @@ function take(stream: ByteStream): HostBody | undefined {
   return body;
 }
 
-function bytesOf(chunk: unknown): Uint8Array {
+/** A new stream with the chunks of one that is unusable from now on. */
+export function moved(stream: ByteStream): ByteStream {
+  const body = take(stream);
+  if (body) return streamOf(body);
+  const reader = markConsumed(stream);
+  const source = {
+    async pull(controller: ReadableStreamDefaultController<Uint8Array>) {
+      const next = await reader.read();
+      if (next.done) controller.close();
+      else controller.enqueue(next.value);
+    },
+    cancel: (reason: unknown) => reader.cancel(reason),
+  };
+  return new streams.ReadableStream<Uint8Array>(source, { highWaterMark: 0 });
+}
+
+/** As in Node, a body that is sent may have strings, and one that is read may not. */
+export function bytesOf(chunk: unknown): Uint8Array {
   if (chunk instanceof Uint8Array) return chunk;
   if (typeof chunk === 'string') return toBytes(fromText(chunk));
   throw new TypeError('a chunk of a body must be a Uint8Array or a string');
@@ -68,8 +76,11 @@ function bytesOf(chunk: unknown): Uint8Array {
 export async function readAll(stream: ByteStream): Promise<Uint8Array> {
   const body = take(stream);
   if (body) return read(body, true);
-  const chunks = [];
-  for await (const chunk of stream) chunks.push(bytesOf(chunk));
+  const [reader, chunks] = [stream.getReader(), [] as Uint8Array[]];
+  for (let next = await reader.read(); !next.done; next = await reader.read()) {
+    if (next.value instanceof Uint8Array) chunks.push(next.value);
+    else throw new TypeError('a chunk of a body must be a Uint8Array; use a TextEncoderStream');
+  }
   return joined(chunks);
 }
 

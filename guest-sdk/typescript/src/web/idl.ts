@@ -6,6 +6,27 @@ export type BufferSource = ArrayBufferLike | ArrayBufferView;
 
 export const toUsv = (value: unknown): string => wellFormed(String(value));
 
+export const isObject = (value: unknown): value is object => Object(value) === value;
+
+/** Unlike `String`, it refuses a symbol. */
+export const toDomString = (value: unknown): string => `${value as string}`;
+
+export function toByteString(value: unknown, what: string): string {
+  const text = toDomString(value);
+  if (!/[\u0100-\uffff]/.test(text)) return text;
+  throw new TypeError(`${what} has a character beyond Latin-1; use encodeURIComponent`);
+}
+
+export function toDictionary<T extends object>(value: T | null | undefined): Partial<T> {
+  if (value === undefined || value === null) return {};
+  if (isObject(value)) return value;
+  throw new TypeError('the options must be an object');
+}
+
+export function needArguments(given: number, least: number): void {
+  if (given < least) throw new TypeError(`${least} arguments are required, but there are ${given}`);
+}
+
 export function isBufferSource(value: unknown): value is BufferSource {
   return ArrayBuffer.isView(value) || value instanceof ArrayBuffer;
 }

@@ -5,6 +5,7 @@ import { route, type Route, type Upload } from '../app/route.ts';
 import * as config from '../config.ts';
 import * as log from '../log.ts';
 import { AbortController } from './abort.ts';
+import { Headers } from './headers.ts';
 import type { ByteStream } from './host-body.ts';
 import { Request } from './request.ts';
 import { respond } from './respond.ts';
@@ -50,11 +51,8 @@ function requestOf(raw: RawRequest, upload: ByteStream | undefined): globalThis.
   // A URL takes a backslash for a slash, and so could lead below a mount that needs a user.
   const target = path.replaceAll('\\', '%5C') + (query && `?${query}`);
   const url = `${new Map(params).get('origin')}${target}`;
-  const request = new Request(url, {
-    method,
-    headers,
-    body: hasBody ? (upload ?? raw.body) : null,
-  });
+  const body = hasBody ? (upload ?? raw.body) : null;
+  const request = Request.received(url, method, Headers.received(headers), body);
   let departure: AbortController | undefined;
   // Watching the client is an operation, so only a handler that asks for the signal does it.
   const get = () => {

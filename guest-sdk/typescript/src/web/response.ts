@@ -2,7 +2,8 @@
 
 import { Body, type BodyInit } from './body.ts';
 import { Headers, type HeadersInit } from './headers.ts';
-import { absoluteUrl } from './request.ts';
+import { needArguments, toByteString, toDictionary } from './idl.ts';
+import { parsedUrl } from './request.ts';
 
 interface ResponseInit {
   status?: number;
@@ -12,6 +13,8 @@ interface ResponseInit {
 
 export const allowsBody = (status: number) => ![204, 205, 304].includes(status);
 
+const toStatus = (value: number) => value & 0xffff;
+
 export class Response extends Body {
   readonly status: number;
   readonly statusText: string;
@@ -20,35 +23,46 @@ export class Response extends Body {
   readonly redirected: boolean = false;
 
   constructor(body: BodyInit = null, init?: ResponseInit | null) {
-    const { status = 200, statusText = '', headers } = init ?? {};
-    if (!(status >= 200 && status <= 599)) {
-      throw new RangeError(`a status must be from 200 to 599, not ${status}`);
+    const { status: given = 200, statusText: reason = '', headers: pairs } = toDictionary(init);
+    const [status, statusText] = [toStatus(given), toByteString(reason, 'the statusText')];
+    const headers = new Headers(pairs);
+    if (status < 200 || status > 599) {
+      throw new RangeError(`a status must be from 200 to 599, not ${given}`);
+    }
+    if (/[^\t -~\x80-\xff]/.test(statusText)) {
+      throw new TypeError('a statusText cannot have a line break or another invalid character');
     }
     if (body !== null && !allowsBody(status)) {
       throw new TypeError(`a response with the status ${status} cannot have a body`);
     }
-    super(body, new Headers(headers));
-    this.status = Math.trunc(status);
+    super(body, headers);
+    this.status = status;
     this.statusText = statusText;
   }
 
   static json(value: unknown, init?: ResponseInit): Response {
     const json = JSON.stringify(value) as string | undefined;
     if (json === undefined) throw new TypeError('the value has no JSON form');
-    const headers = new Headers(init?.headers);
+    const headers = new Headers(toDictionary(init).headers);
     if (!headers.has('content-type')) headers.set('content-type', 'application/json');
     return new Response(json, { status: init?.status, statusText: init?.statusText, headers });
   }
 
   static redirect(url: string, status = 302): Response {
-    if (![301, 302, 303, 307, 308].includes(status)) {
+    needArguments(arguments.length, 1);
+    const location = parsedUrl(url).href;
+    if (![301, 302, 303, 307, 308].includes(toStatus(status))) {
       throw new RangeError(`${status} is not the status of a redirect`);
     }
-    return new Response(null, { status, headers: { location: absoluteUrl(url) } });
+    const response = new Response(null, { status, headers: { location } });
+    Headers.freeze(response.headers);
+    return response;
   }
 
   static error(): Response {
-    return Object.assign(new Response(), { status: 0, type: 'error' });
+    const response = Object.assign(new Response(), { status: 0, type: 'error' });
+    Headers.freeze(response.headers);
+    return response;
   }
 
   get [Symbol.toStringTag](): string {
@@ -60,6 +74,9 @@ export class Response extends Body {
   }
 
   clone(): Response {
-    return Object.assign(new Response(Body.copy(this), { headers: this.headers }), this);
+    const copy = Object.assign(new Response(null, { headers: this.headers }), this);
+    Headers.freeze(copy.headers, this.headers);
+    Body.copy(this, copy);
+    return copy;
   }
 }

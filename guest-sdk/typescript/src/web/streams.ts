@@ -24,9 +24,32 @@ export function isDisturbed(stream: ReadableStream): boolean {
 }
 
 /** Makes a stream unusable, without reading from its source. */
-export function markConsumed(stream: ReadableStream): void {
-  stream.getReader();
+export function markConsumed<T>(stream: ReadableStream<T>): ReadableStreamDefaultReader<T> {
+  const reader = stream.getReader();
   Reflect.set(stream, '_disturbed', true);
+  return reader;
+}
+
+/**
+ * A stream that a reader can also read into its own buffer. `next` gives undefined at the end. The
+ * stream detaches the buffer of each chunk.
+ */
+export function byteStream(
+  next: () => Uint8Array | undefined | Promise<Uint8Array | undefined>,
+  cancel?: (reason: unknown) => unknown,
+): ReadableStream<Uint8Array> {
+  const source: Standard.UnderlyingByteSource = {
+    type: 'bytes',
+    async pull(controller) {
+      let chunk = await next();
+      while (chunk?.length === 0) chunk = await next();
+      if (chunk) return controller.enqueue(chunk);
+      controller.close();
+      (controller.byobRequest as Standard.ReadableStreamBYOBRequest | undefined)?.respond(0);
+    },
+    cancel: async (reason) => void (await cancel?.(reason)),
+  };
+  return new streams.ReadableStream(source);
 }
 
 /** `convert` gets no chunk at the end. Its empty results are left out. */

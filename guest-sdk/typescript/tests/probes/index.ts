@@ -3,10 +3,11 @@
 
 import { cryptoProbes } from './crypto.ts';
 import { attempt, Dice } from './dice.ts';
+import { fetchProbes } from './fetch.ts';
 import { intlProbes } from './intl.ts';
 import { webProbes } from './web.ts';
 
-export const PROBES = { ...webProbes, ...intlProbes, ...cryptoProbes };
+export const PROBES = { ...webProbes, ...fetchProbes, ...intlProbes, ...cryptoProbes };
 
 export async function observe(name: string, seed: number, probes = PROBES): Promise<string> {
   const dice = new Dice(seed);
