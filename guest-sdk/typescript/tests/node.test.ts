@@ -127,6 +127,11 @@ test('a build names a module or a function that a guest lacks, and an early read
   );
   const early = `import { service } from 'vnode-sdk';
     const limit = process.env.LIMIT ?? process.env.NODE_ENV;
-    export default service({ name: 'a', commands: {}, init: () => void [limit, process.env.A] });`;
-  assert.match(build(early), /^error: top-level code runs in the build.*\n.*index.ts:2\n$/);
+    import zlib from 'node:zlib';
+    const init = () => void [limit, process.env.A, process.on, zlib.gzip, zlib.brotliCompress];
+    export default service({ name: 'a', commands: {}, init });`;
+  const [first, second, ...others] = build(early).split(/^(?=error: )/m);
+  assert.match(first!, /^error: top-level code runs in the build.*\n.*index.ts:2\n$/);
+  assert.match(second!, /^error: a guest has no zlib.brotliCompress.*\n.*index.ts:4\n$/);
+  assert.deepEqual(others, []);
 });

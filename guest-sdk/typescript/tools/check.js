@@ -7,6 +7,7 @@ import { ENTRY, SDK } from './bundle.js';
 import { DROPPED_CALL, isDroppedCall } from './dropped-calls.js';
 import { NODE_GLOBALS } from './globals.js';
 import { GLOBALS } from './node-globals.js';
+import { isLackingMember } from './node-members.js';
 import { isOwnFile } from './source-lines.js';
 
 const ts = createRequire(import.meta.url)('typescript');
@@ -70,6 +71,10 @@ export function check(isStrict) {
     if (isDroppedCall(checker, node)) dropped.push(place());
     if (isLacking(checker, node)) {
       problems.push(`a guest has no ${node.getText()}; see Globals in the SDK's README${place()}`);
+    }
+    if (isLackingMember(checker, node)) {
+      const next = "see Node's modules in the SDK's README";
+      problems.push(`a guest has no ${node.getText()}; ${next}${place()}`);
     }
     if (isEarlyRead(node)) problems.push(EARLY_READ + place());
     ts.forEachChild(node, visit);

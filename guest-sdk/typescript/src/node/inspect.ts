@@ -2,6 +2,7 @@
 
 import type * as Node from 'node:util';
 
+import { progressOf, runToRest } from '../app/promise.ts';
 import * as types from './util-types.ts';
 
 /** The package lists the members of `Atomics`, which the engine lacks, and uses none of them. */
@@ -15,6 +16,16 @@ function load(): typeof Node {
 }
 
 export const { format, formatWithOptions, inspect, stripVTControlCharacters } = load();
+
+// It would take the promises of tasks for pending ones, and list their private state.
+void Object.defineProperty(runToRest(() => Promise).prototype, inspect.custom, {
+  value(this: unknown, depth: number, options: Node.InspectOptions) {
+    const { state, value } = progressOf(this);
+    if (state === 'pending') return 'Promise { <pending> }';
+    const shown = inspect(value, { ...options, depth: depth - 1 });
+    return `Promise { ${state === 'rejected' ? '<rejected> ' : ''}${shown} }`;
+  },
+});
 
 /** The part of `node:util` that the package `assert` needs, whose comparisons are another part. */
 export default { inspect, types };

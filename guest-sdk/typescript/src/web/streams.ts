@@ -43,7 +43,7 @@ export function byteStream(
     async pull(controller) {
       let chunk = await next();
       while (chunk?.length === 0) chunk = await next();
-      if (chunk) return controller.enqueue(chunk);
+      if (chunk) return controller.enqueue(chunk as Uint8Array<ArrayBuffer>);
       controller.close();
       (controller.byobRequest as Standard.ReadableStreamBYOBRequest | undefined)?.respond(0);
     },

@@ -95,6 +95,7 @@ export function nodeProbes(node: typeof NODE): Probes {
       const tests = ['isDate', 'isMap', 'isRegExp', 'isTypedArray', 'isBoxedPrimitive'] as const;
       return [
         [util.inspect(a, { depth: 1 }), util.format('%s %d %j %%', 'a', '1', { a: 1 }, b)],
+        util.inspect([new Promise(() => {}), Promise.resolve(1)]).match(/(?<={\s+)(1|<\w+>)/g),
         [util.isDeepStrictEqual(a, b), util.isDeepStrictEqual(a, structuredClone(a))],
         [tests.map((test) => util.types[test](a)), await attempt(() => again(dice.below(4)))],
       ];
