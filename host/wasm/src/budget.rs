@@ -13,6 +13,8 @@ use wasmtime::{Store, UpdateDeadline};
 thread_local! {
     /// Whoever waits for this thread's guest, if it may give up.
     static WAITER: RefCell<Option<Weak<()>>> = const { RefCell::new(None) };
+    /// The CPU time that other threads have used while this one waited for them.
+    static DELEGATED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
 /// Runs `work`, and interrupts its guests as soon as `waiter` is gone.
@@ -65,6 +67,11 @@ impl Budget {
         let left = self.limit.get().saturating_sub(now.saturating_sub(begun));
         (!left.is_zero()).then_some(left)
     }
+
+    /// Whether there is time left, and somebody still waits for the result.
+    pub(crate) fn allows_more(&self) -> bool {
+        self.left().is_some() && is_awaited()
+    }
 }
 
 /// The CPU time that the calling thread has used.
@@ -74,15 +81,30 @@ pub fn thread_cpu_time() -> Duration {
         // seed differ.
         return Duration::ZERO;
     }
-    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default() + DELEGATED.get()
+}
+
+/// Counts work that another thread has done for this one in [`thread_cpu_time`].
+pub(crate) fn add_delegated(time: Duration) {
+    DELEGATED.set(DELEGATED.get() + time);
+}
+
+/// The argument of the present [`interrupt_without`].
+pub(crate) fn waiter() -> Option<Weak<()>> {
+    WAITER.with_borrow(Clone::clone)
+}
+
+/// Makes this thread work for the waiter of another.
+pub(crate) fn set_waiter(waiter: Option<Weak<()>>) {
+    WAITER.set(waiter);
 }
 
 /// Makes the guest in `store` check its budget at each tick of the engine's epoch, and trap once
 /// the budget is used up. Each call must be preceded by [`check_at_next_tick`].
 pub(crate) fn enforce<T>(store: &mut Store<T>, budget: fn(&T) -> &Budget) {
-    store.epoch_deadline_callback(move |store| match budget(store.data()).left() {
-        Some(_) if is_awaited() => Ok(UpdateDeadline::Continue(1)),
-        _ => Ok(UpdateDeadline::Interrupt),
+    store.epoch_deadline_callback(move |store| match budget(store.data()).allows_more() {
+        true => Ok(UpdateDeadline::Continue(1)),
+        false => Ok(UpdateDeadline::Interrupt),
     });
     check_at_next_tick(store);
 }

@@ -28,6 +28,14 @@ mod usage {
     });
 }
 
+mod crypto {
+    wasmtime::component::bindgen!({
+        path: "../../wit",
+        inline: "package vnode-host:optional@0.1.0; world crypto-import { import vnode:host/crypto@0.1.0; }",
+        imports: { default: trappable },
+    });
+}
+
 mod workflows {
     wasmtime::component::bindgen!({
         path: "../../wit",
@@ -51,6 +59,14 @@ mod outbound {
             "vnode:host/effects": crate::bindings::vnode::host::effects,
             "vnode:host/types": crate::bindings::vnode::host::types,
         },
+    });
+}
+
+mod blocking {
+    wasmtime::component::bindgen!({
+        path: "../../wit",
+        inline: "package vnode-host:optional@0.1.0; world blocking-import { import vnode:host/blocking@0.1.0; }",
+        imports: { default: trappable },
     });
 }
 
@@ -128,7 +144,9 @@ pub(super) use app::exports::vnode::host::app as app_types;
 pub(super) use app::vnode::host::request;
 pub(super) use app::{AppExport, AppExportIndices};
 pub(super) use batch::{BatchExport, BatchExportIndices};
+pub(super) use blocking::vnode::host::blocking as blocking_import;
 pub(super) use commands::CommandsExportIndices;
+pub(super) use crypto::vnode::host::crypto as crypto_import;
 pub(super) use keyspace::vnode::host::keyspace as keyspace_import;
 pub(super) use lifecycle::{LifecycleExport, LifecycleExportIndices};
 pub(super) use migration::exports::vnode::host::migration::Row;

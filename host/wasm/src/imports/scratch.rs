@@ -9,6 +9,7 @@ use super::output::{GuestOutput, Origin};
 use super::procedure::{Context, Procedures};
 use super::{Level, contract};
 use crate::GuestError;
+use crate::app::own::Waits;
 use crate::budget::{self, Budget};
 use crate::memory::MemoryLimiter;
 use crate::usage::{self, Usage};
@@ -18,7 +19,7 @@ use crate::{Engine, Guest, random};
 /// The state of an auxiliary instance, which runs `describe`, `merge`, `migrate`, procedures or
 /// workflows. It has no access to rows.
 pub(crate) struct Scratch {
-    allowance: MemoryLimiter,
+    pub(super) allowance: MemoryLimiter,
     output: GuestOutput,
     drawn: u64,
     budget: Budget,
@@ -26,6 +27,7 @@ pub(crate) struct Scratch {
     pub(crate) collected: Collected,
     /// Whether the guest has called `usage.declare`.
     pub(crate) reports_usage: bool,
+    pub(crate) waits: Waits,
 }
 
 impl Scratch {
@@ -40,6 +42,7 @@ impl Scratch {
             procedures: None,
             collected: Collected::default(),
             reports_usage: false,
+            waits: Waits::default(),
         };
         let mut store = wasmtime::Store::new(engine.wasmtime(), state);
         store.limiter(|state| &mut state.allowance);
@@ -83,9 +86,22 @@ impl Scratch {
         }
     }
 
-    pub(crate) fn begin_round(&mut self, round: u64, is_quiet: bool) {
+    /// Prepares the round that a procedure runs next, which may begin operations.
+    pub(crate) fn prepare_round(
+        &mut self,
+        (stream, drawn): (u64, u64),
+        now_ms: Option<u64>,
+        is_quiet: bool,
+    ) {
+        self.begin_round(stream, now_ms, is_quiet);
+        *self.drawn_mut() = drawn;
+        self.collected = Collected::default();
+        self.collected.operations = Some(Vec::new());
+    }
+
+    pub(crate) fn begin_round(&mut self, round: u64, now_ms: Option<u64>, is_quiet: bool) {
         if let Some(procedures) = &mut self.procedures {
-            procedures.begin_round(round, is_quiet);
+            procedures.begin_round(round, now_ms, is_quiet);
         }
     }
 
@@ -152,7 +168,8 @@ impl WasiState for Scratch {
 
     fn now_ms(&self) -> u64 {
         usage::note(Usage::VOLATILE);
-        self.context().map_or(0, |context| context.now_ms)
+        let advanced = self.procedures.as_ref().and_then(|one| one.now_ms);
+        (self.context().map(|context| context.now_ms).max(advanced)).unwrap_or(0)
     }
 
     fn config(&self) -> Option<&BTreeMap<String, String>> {

@@ -17,13 +17,13 @@ use vnode::guest_version::GuestVersion;
 use vnode::memory_budget::Reservation;
 use vnode::procedure::{Execution, Log};
 use vnode::service::Service;
-use vnode_wasm::app::Progress;
+use vnode_wasm::app::{HOST_STACK_BYTES, Progress};
 use vnode_wasm::usage::{self, Usage};
 use vnode_wasm::{GuestError, interrupt_without};
 
 use super::ending;
 use crate::Runtime;
-use crate::blocking::{HOST_STACK_BYTES, lower_priority, run_on_own_thread};
+use crate::blocking::{lower_priority, run_on_own_thread};
 
 /// How long a procedure may block an executor (invariant 5).
 const INLINE_BUDGET: Duration = Duration::from_millis(20);
@@ -97,6 +97,11 @@ impl<'a> Stepper<'a> {
 
     pub(super) fn used(&self) -> Usage {
         self.used
+    }
+
+    /// See [`Execution::has_left_log`].
+    pub(super) fn has_left_log(&self) -> bool {
+        self.execution.as_ref().is_some_and(Execution::has_left_log)
     }
 
     /// Makes this run depend on all inputs that the other one has used.
@@ -292,7 +297,8 @@ impl<'a> Stepper<'a> {
             });
             let version = execution.version();
             // These threads compete for cores, so wall-clock time would prolong the isolation.
-            if done.step.is_err() || execution.slowest_round() > INLINE_BUDGET {
+            let is_unfit = execution.slowest_round() > INLINE_BUDGET || execution.has_blocked();
+            if done.step.is_err() || is_unfit {
                 version.procedures.isolate(number);
             }
             match &done.step {
