@@ -30,6 +30,13 @@ export function markConsumed<T>(stream: ReadableStream<T>): ReadableStreamDefaul
   return reader;
 }
 
+/** The versions of Node's types and the DOM's disagree about it. */
+interface ByteController {
+  enqueue(chunk: Uint8Array): void;
+  close(): void;
+  byobRequest: { respond(bytes: number): void } | null;
+}
+
 /**
  * A stream that a reader can also read into its own buffer. `next` gives undefined at the end. The
  * stream detaches the buffer of each chunk.
@@ -38,18 +45,18 @@ export function byteStream(
   next: () => Uint8Array | undefined | Promise<Uint8Array | undefined>,
   cancel?: (reason: unknown) => unknown,
 ): ReadableStream<Uint8Array> {
-  const source: Standard.UnderlyingByteSource = {
+  const source = {
     type: 'bytes',
-    async pull(controller) {
+    async pull(controller: ByteController) {
       let chunk = await next();
       while (chunk?.length === 0) chunk = await next();
-      if (chunk) return controller.enqueue(chunk as Uint8Array<ArrayBuffer>);
+      if (chunk) return controller.enqueue(chunk);
       controller.close();
-      (controller.byobRequest as Standard.ReadableStreamBYOBRequest | undefined)?.respond(0);
+      controller.byobRequest?.respond(0);
     },
-    cancel: async (reason) => void (await cancel?.(reason)),
+    cancel: async (reason: unknown) => void (await cancel?.(reason)),
   };
-  return new streams.ReadableStream(source);
+  return new streams.ReadableStream<Uint8Array>(source as never);
 }
 
 /** `convert` gets no chunk at the end. Its empty results are left out. */
