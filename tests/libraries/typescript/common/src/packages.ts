@@ -83,11 +83,13 @@ export const USES: Record<string, (api: string) => unknown> = {
   async xml2js() {
     const xml = '<root a="1"><b>é</b><b>&lt;</b></root>';
     let given: unknown;
-    xml2js.parseString(xml, (_error, result) => (given = result));
+    xml2js.parseString(xml, (_error, result) => void (given = result));
+    const parser = new xml2js.Parser({ async: true });
+    const later: unknown = await parser.parseStringPromise(Buffer.from(xml));
     return [
-      [given, await new xml2js.Parser({ async: true }).parseStringPromise(Buffer.from(xml))],
+      [given, later],
       new xml2js.Builder().buildObject({ name: 'Super', age: 23 }),
-      await xml2js.parseStringPromise('<a>').catch((error: Error) => error.message),
+      await xml2js.parseStringPromise('<a>').then(String, (error: Error) => error.message),
     ];
   },
 
