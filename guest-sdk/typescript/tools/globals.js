@@ -27,16 +27,15 @@ const EXPORTED = {
   'web/url.ts': ['URL'],
 };
 
-const SUBTLE = /\.subtle\b|\bsubtle( \}|[,:])|\bCryptoKey\b/;
+export const SUBTLE = /\.subtle\b|\bsubtle( \}|[,:])|\bCryptoKey\b/;
 
 /** The modules whose `install` extends a global, with the code that needs them. */
 const INSTALLED = {
-  'crypto/subtle.ts': [SUBTLE],
-  'crypto/public-keys.ts': [SUBTLE, /["`](ECD|RSA|Ed25519|X25519)/i],
-  'web/legacy-text.ts': [/\.TextDecoder(Stream)?\((?!\)|"utf-?8"|void 0)/i],
+  'crypto/subtle.ts': SUBTLE,
+  'web/legacy-text.ts': /\.TextDecoder(Stream)?\((?!\)|"utf-?8"|void 0)/i,
 };
 
-/** Node's types declare these for the tests, but a guest does not have them. */
+/** Node's types declare these. A guest has at most those of `node-globals.js`. */
 export const NODE_GLOBALS = [
   'BroadcastChannel', 'Buffer', 'MessageChannel', 'MessagePort', 'PerformanceObserver',
   'WebAssembly', 'WebSocket', 'clearImmediate', 'global', 'navigator', 'process', 'setImmediate',
@@ -55,7 +54,8 @@ export function globalsIn(code) {
   const uses = code.match(/\bglobalThis(\??\.|\[")\w+|\{[\w\s,:]+\} = globalThis\b/g) ?? [];
   const names = new Set(uses.join().match(/\w+/g));
   const hasBlobs = names.has('Blob') || names.has('File');
-  return hasBlobs && code.includes('.stream()') ? names.add('ReadableStream') : names;
+  const hasStreams = (hasBlobs && code.includes('.stream()')) || code.includes('.toWeb(');
+  return hasStreams ? names.add('ReadableStream') : names;
 }
 
 /** A module that defines the globals of such a bundle, except those of timers and `fetch`. */
@@ -69,7 +69,7 @@ export function platformOf(code) {
       import { ${names} } from ${source(file)};
       defineGlobals({ ${names} });`);
   const installed = Object.entries(INSTALLED)
-    .filter(([, uses]) => uses.every((use) => use.test(code)))
+    .filter(([, use]) => use.test(code))
     .map(([file], i) => `import { install as install${i} } from ${source(file)}; install${i}();`);
   const define = `import { defineGlobals } from ${source('component/define.ts')};`;
   return [define, ...exported, ...installed].join('\n');

@@ -3,19 +3,24 @@
 import { join, relative } from 'node:path';
 
 import { component, SDK, WITHOUT_ASYNC } from './bundle.js';
-import { globalsIn, platformOf, TIMER_GLOBALS, WEB_GLOBALS } from './globals.js';
+import { globalsIn, platformOf, SUBTLE, TIMER_GLOBALS, WEB_GLOBALS } from './globals.js';
 import { intlOf, intlSetup } from './intl.js';
+import { nodeSetup, setupPlugin } from './node-globals.js';
 import { platformPackages } from './packages.js';
+import { stripeWebhooks } from './stripe.js';
 
 /**
- * A feature is used if its `module` is in the bundle, or an application names one of its `globals`.
- * Its `setup` defines those, and its `glue` provides its exports.
+ * A feature is used if its `module` is in the bundle, the code matches its `pattern`, or an
+ * application names one of its `globals`. Its `setup` defines those, and its `glue` provides its
+ * exports.
  */
 const FEATURES = [
   { setup: 'globals.ts', glue: 'exports.ts', exports: ['vnode', 'batch', 'service'] },
+  { module: 'node/env.ts', setup: 'env-globals.ts' },
   { module: 'outbound.ts', imports: ['outbound'] },
   { module: 'app/identity.ts', imports: ['request'] },
   { module: 'table/definition.ts', imports: ['tables'] },
+  { module: 'crypto/native.ts', pattern: SUBTLE, setup: 'crypto-globals.ts', imports: ['crypto'] },
   { module: 'migration.ts', glue: 'migration.ts', exports: ['migration'] },
   {
     module: 'app/application.ts',
@@ -42,16 +47,18 @@ const FEATURES = [
 const OPTIONAL_IMPORT = /^vnode:host\/(operations|outbound|request|tables|usage)@/;
 
 /** Takes the guest's bundle. */
-export function worldOf({ code, output: { inputs } }) {
+export function worldOf({ code, output: { inputs }, nodeGlobals }) {
   const isBundled = (module) =>
     inputs[relative('.', join(SDK, 'src', module)).replaceAll('\\', '/')]?.bytesInOutput > 0;
   const named = isBundled('app/application.ts') ? globalsIn(code) : new Set();
   const used = FEATURES.filter(
-    ({ module, globals }) => !module || isBundled(module) || globals?.some((one) => named.has(one)),
+    ({ module, pattern, globals }) =>
+      !module || isBundled(module) || pattern?.test(code) || globals?.some((one) => named.has(one)),
   );
   const all = (field) => [...new Set(used.flatMap((feature) => feature[field] ?? []))];
   const lists = ['imports', 'exports', 'setup', 'glue'].map((field) => [field, all(field)]);
-  return { ...Object.fromEntries(lists), platform: platformOf(code), intl: intlOf(code) };
+  const parts = { platform: platformOf(code), intl: intlOf(code), nodeGlobals };
+  return { ...Object.fromEntries(lists), ...parts };
 }
 
 export function witOf({ imports, exports }) {
@@ -86,13 +93,14 @@ export function linkerOf({ setup, glue, exports }) {
   return `
     ${setup.map((file) => `import ${component(file)};`).join('')}
     import 'guest-platform';
+    import 'node-globals';
     ${promises}
     ${glue.map((file, i) => `import { exportsOf as part${i} } from ${component(file)};`).join('')}
     const link = (program) => ({ ${glue.map((_, i) => `...part${i}(program)`).join(', ')} });`;
 }
 
 /** Options for esbuild in this world. Imports that it lacks become empty modules. */
-export function optionsOf({ imports, exports, platform, intl }) {
+export function optionsOf({ imports, exports, platform, intl, nodeGlobals }) {
   const setup = (build) => {
     const namespace = 'platform';
     build.onResolve({ filter: /^guest-platform$/ }, ({ path }) => ({ path, namespace }));
@@ -111,7 +119,12 @@ export function optionsOf({ imports, exports, platform, intl }) {
     minifyWhitespace: true,
     lineLimit: 200,
     external: ['vnode:*', 'wasi:*'],
-    plugins: [{ name: 'world', setup }, platformPackages],
+    plugins: [
+      setupPlugin(nodeSetup(nodeGlobals)),
+      { name: 'world', setup },
+      platformPackages,
+      stripeWebhooks,
+    ],
     supported: exports.includes('app') ? WITHOUT_ASYNC : {},
   };
 }

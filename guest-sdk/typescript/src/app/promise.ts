@@ -60,6 +60,9 @@ interface Cell {
   reportedBy?: Jobs;
 }
 
+/** Lets `AsyncLocalStorage` carry a value from where a promise begins to wait to its job. */
+export const tracer: { onWait?: (cell: object) => void; react: (cell: never) => void } = { react };
+
 const CELL = Symbol('cell');
 
 class TaskPromise {
@@ -147,6 +150,7 @@ function promiseOf(awaited: unknown): TaskPromise {
 }
 
 function waitFor(cell: Cell, source: Cell): void {
+  tracer.onWait?.(cell);
   cell.source = source;
   if (source.state === 'rejected') noteHandled(source, cell.jobs);
   if (source.state !== 'pending') return void current.ready.push(cell);
@@ -282,7 +286,7 @@ export function runToRest<T>(action: () => T, jobs = TOP_LEVEL): T {
   globalThis.Promise = TaskPromise as unknown as PromiseConstructor;
   try {
     const value = action();
-    for (let i = 0; i < ready.length; i++) react(ready[i]!);
+    for (let i = 0; i < ready.length; i++) tracer.react(ready[i] as never);
     return value;
   } finally {
     ready.length = 0;

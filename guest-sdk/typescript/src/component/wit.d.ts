@@ -138,6 +138,12 @@ declare module 'vnode:host/usage@0.1.0' {
   export default usage;
 }
 
+declare module 'vnode:host/crypto@0.1.0' {
+  /** `src/crypto/native.ts` has the types. */
+  const crypto: Record<string, (...args: unknown[]) => unknown>;
+  export default crypto;
+}
+
 declare module 'vnode:host/source@0.1.0' {
   const source: { read(): Uint8Array };
   export default source;
@@ -154,7 +160,7 @@ declare module 'vnode:host/log@0.1.0' {
 }
 
 declare module 'wasi:config/store@0.2.0-rc.1' {
-  const config: { get(key: string): string | null };
+  const config: { get(key: string): string | null; getAll(): [string, string][] };
   export default config;
 }
 

@@ -2,7 +2,7 @@
 
 import { beginTopLevel } from '../app/promise.ts';
 import { CryptoKey } from '../crypto/key.ts';
-import * as publicKeys from '../crypto/public-keys.ts';
+import { provide } from '../crypto/native.ts';
 import { subtle } from '../crypto/subtle.ts';
 import { getRandomValues, performance, randomUUID, replaceClockAndRandom } from '../determinism.ts';
 import { NO_TRANSACTION, running } from '../host.ts';
@@ -26,6 +26,7 @@ import * as legacyText from '../web/legacy-text.ts';
 import { URLSearchParams } from '../web/search-params.ts';
 import { TextDecoder, TextEncoder } from '../web/text.ts';
 import { URL } from '../web/url.ts';
+import { nodeCrypto } from './crypto.ts';
 
 const guest = { getRandomValues, randomUUID };
 const system = {
@@ -46,7 +47,7 @@ export function replaceGlobals(): void {
   process.env.TZ = 'UTC';
 }
 
-publicKeys.install();
+provide(nodeCrypto);
 legacyText.install();
 
 /** `tools/test-bundle.js` keeps Node's own globals here, for the tests and the kit. */
@@ -80,12 +81,20 @@ const PROPERTIES = [[globalThis, GLOBALS] as const, ...INTL].flatMap(([target, m
   }),
 );
 
+/** The guest's own `Buffer` and so on, if it has them. */
+const added: Target = {};
+
+export function addGlobals(globals: Target): void {
+  Object.assign(added, globals);
+}
+
 /** Returns a function that restores Node's. */
 function useGuestGlobals(): () => void {
   const global = globalThis as Target;
   const hidden = NODE_ONLY.filter((name) => name in global).map((name) => {
     const value = global[name];
-    delete global[name];
+    if (name in added) global[name] = added[name];
+    else delete global[name];
     return { target: global, name, value };
   });
   const replaced = PROPERTIES.map(({ target, name, ours }) => {

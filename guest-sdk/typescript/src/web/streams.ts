@@ -24,9 +24,39 @@ export function isDisturbed(stream: ReadableStream): boolean {
 }
 
 /** Makes a stream unusable, without reading from its source. */
-export function markConsumed(stream: ReadableStream): void {
-  stream.getReader();
+export function markConsumed<T>(stream: ReadableStream<T>): ReadableStreamDefaultReader<T> {
+  const reader = stream.getReader();
   Reflect.set(stream, '_disturbed', true);
+  return reader;
+}
+
+/** The versions of Node's types and the DOM's disagree about it. */
+interface ByteController {
+  enqueue(chunk: Uint8Array): void;
+  close(): void;
+  byobRequest: { respond(bytes: number): void } | null;
+}
+
+/**
+ * A stream that a reader can also read into its own buffer. `next` gives undefined at the end. The
+ * stream detaches the buffer of each chunk.
+ */
+export function byteStream(
+  next: () => Uint8Array | undefined | Promise<Uint8Array | undefined>,
+  cancel?: (reason: unknown) => unknown,
+): ReadableStream<Uint8Array> {
+  const source = {
+    type: 'bytes',
+    async pull(controller: ByteController) {
+      let chunk = await next();
+      while (chunk?.length === 0) chunk = await next();
+      if (chunk) return controller.enqueue(chunk);
+      controller.close();
+      controller.byobRequest?.respond(0);
+    },
+    cancel: async (reason: unknown) => void (await cancel?.(reason)),
+  };
+  return new streams.ReadableStream<Uint8Array>(source as never);
 }
 
 /** `convert` gets no chunk at the end. Its empty results are left out. */
