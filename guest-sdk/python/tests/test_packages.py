@@ -1,6 +1,7 @@
 """Which packages a build takes, and how pydantic's types appear to clients."""
 
 import os
+import sys
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ from vnode._ambient import entropy
 from vnode._codecs import Mismatch
 from vnode._describe import describe
 from vnode._hints import codec_of
+from vnode._platform.natives import Attempts
 from vnode.app import App
 from vnode_build import packages, wasm
 from vnode_build.project import Project
@@ -43,6 +45,33 @@ def test_a_build_takes_the_dependencies_and_names_native_and_large_ones(
     assert all(part in full for part in ("55 MiB", "memory_per_vnode to 110MiB"))
     assert "only the Python code of turbo," in native
     assert all(part in large for part in ("200 MiB", "128 MiB", "largest packages: my-shop"))
+
+
+def test_a_package_without_a_fallback_is_refused_unless_it_is_excluded(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    manifest = '[project]\nname = "p"\ndependencies = ["careful"]\n'
+    Path("pyproject.toml").write_text(manifest)
+    code = {
+        "careful": "try:\n    import _careful\nexcept ImportError:\n    pass",
+        "eager": "import _eager",
+        "lazy": "def work():\n    import _lazy",
+    }
+    for name, needs in zip(code, (["eager"], ["lazy"], []), strict=True):
+        install(name, [f"{name}.py", f"_{name}.abi3.so"], *needs)
+        Path(f"venv/lib/python3/site-packages/{name}.py").write_text(code[name])
+    monkeypatch.setattr(packages, "_MOUNTED", f"{tmp_path}/staged/")
+    staged = packages.stage(Project(Path("venv")), Path("staged"))
+    attempts = Attempts(staged.missing)
+    monkeypatch.syspath_prepend(tmp_path / "staged")
+    monkeypatch.setattr(sys, "meta_path", [attempts, *sys.meta_path])
+    refused = list(attempts.without_fallback(staged.native_users))
+    assert refused == ["eager", "lazy"]
+    message = packages.refusal(staged, refused)
+    assert "lazy (_lazy), required by eager, required by careful" in message
+    Path("pyproject.toml").write_text(f"{manifest}[tool.vnode]\n{message.split('`')[1]}")
+    assert [*packages.stage(Project(Path("venv")), Path("again")).sizes] == ["careful"]
 
 
 def test_a_late_import_does_not_keep_its_repeatable_entropy() -> None:

@@ -75,6 +75,20 @@ def entropy(source: Callable[[int], bytes]) -> Iterator[None]:
         vars(os)["urandom"] = vars(random)["_urandom"] = source = before
 
 
+@contextmanager
+def seeded(generator: random.Random) -> Iterator[None]:
+    """Takes all of a block's random values from a generator, and none from the running call."""
+    outside, _runtime.transaction = _runtime.transaction, IDLE
+    state = random.getstate()
+    try:
+        random.setstate(generator.getstate())
+        with entropy(generator.randbytes):
+            yield
+    finally:
+        random.setstate(state)
+        _runtime.transaction = outside
+
+
 def isolate_imports() -> None:
     """Runs the top level of a module as at build time, if a call is the first to import it.
 
@@ -83,16 +97,8 @@ def isolate_imports() -> None:
     secret, execute = os.urandom(32), SourceFileLoader.exec_module
 
     def exec_module(self: SourceFileLoader, module: ModuleType) -> None:
-        generator = random.Random(int.from_bytes(secret + self.name.encode()))
-        outside, _runtime.transaction = _runtime.transaction, IDLE
-        state = random.getstate()
-        try:
-            random.setstate(generator.getstate())
-            with entropy(generator.randbytes):
-                execute(self, module)
-        finally:
-            random.setstate(state)
-            _runtime.transaction = outside
+        with seeded(random.Random(int.from_bytes(secret + self.name.encode()))):
+            execute(self, module)
 
     SourceFileLoader.exec_module = exec_module  # type: ignore[method-assign,assignment]
 

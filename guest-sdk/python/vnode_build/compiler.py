@@ -31,6 +31,8 @@ _SPENT = {
 def features_of(modules: Set[str]) -> set[str]:
     """The features of a guest that imports these modules."""
     features = {feature for feature in FEATURES if f"vnode.{feature}" in modules}
+    if modules & {"vnode.asgi", "vnode.wsgi"}:
+        features |= {"app", "fetch"}
     if "vnode.files" in modules:
         features.add("fetch")
     return features | {"identity", "outbound", "table"} if "app" in features else features
@@ -67,7 +69,8 @@ def componentize(project: Project, features: Set[str], modules: Set[str], output
         staged = packages.stage(project, Path(folder))
         print(f"compiling {project.name}", file=sys.stderr)
         imports_asyncio = any(one.partition(".")[0] == "asyncio" for one in modules)
-        has_loop = "app" in features and (staged.need_event_loop or imports_asyncio)
+        needs_loop = staged.need_event_loop or imports_asyncio or "vnode.asgi" in modules
+        has_loop = "app" in features and needs_loop
         features = features | {"fetch"} if has_loop else features
         code = b"".join(text for path, text in project.sources.items() if path.endswith(".py"))
         plan = {
@@ -77,6 +80,7 @@ def componentize(project: Project, features: Set[str], modules: Set[str], output
             "attributes": {name.decode() for name in re.findall(rb"\.(\w+)", code)},
             "packages": [*staged.sizes],
             "native": staged.missing,
+            "native_users": staged.native_users,
             "has_loop": has_loop,
         }
         Path(scratch, "plan.json").write_text(json.dumps(plan, default=sorted))
@@ -86,6 +90,8 @@ def componentize(project: Project, features: Set[str], modules: Set[str], output
         command = [*_command(project, features, scratch), "componentize", *paths, "component"]
         built = Path(scratch, "component.wasm")
         report = _run(project, [*command, "--output", built], Path(scratch, "report.json"))
+        if "refused" in report:
+            sys.exit(packages.refusal(staged, report["refused"]))
         unused = partial(_unused_functions, has_sqlite=report["has_sqlite"])
         component = wasm.stub_functions(built.read_bytes(), unused)
     size, memory = output.write_bytes(component), wasm.memory_bytes(component)
@@ -99,7 +105,7 @@ def _run(project: Project, command: list[str | Path], report_file: Path) -> dict
     env = os.environ | {"VIRTUAL_ENV": str(project.venv.resolve()), "RUST_BACKTRACE": "0"}
     done = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
     report: dict[str, Any] = json.loads(report_file.read_bytes()) if report_file.exists() else {}
-    if done.returncode != 0:
+    if done.returncode != 0 and "refused" not in report:
         sys.exit(f"error: cannot compile {project.name}: {report.get('error', done.stderr)}")
     return report
 

@@ -48,7 +48,12 @@ class Project:
             sys.exit('error: pyproject.toml needs `name = "…"` under [project]')
         tools = manifest.get("dependency-groups", {}).get("dev", [])
         self.dependencies: list[str] = [*manifest["project"].get("dependencies", []), "tzdata"]
-        self._checks_types = manifest.get("tool", {}).get("vnode", {}).get("check-types", False)
+        settings = manifest.get("tool", {}).get("vnode", {})
+        self._checks_types = settings.get("check-types", False)
+        self.excluded: list[str] = settings.get("exclude", [])
+        """The packages that the component does without, although something depends on them."""
+        if not isinstance(self.excluded, list):
+            sys.exit('error: `exclude` in pyproject.toml must be a list, such as ["uvloop"]')
         self._tools = [tool for tool in tools if isinstance(tool, str)]
         if self._checks_types:
             self._tools.append("mypy")
@@ -65,7 +70,7 @@ class Project:
 
     def fingerprint(self, more: object) -> bytes:
         """A hash of `more`, the SDK and the installed packages, which include the compiler."""
-        inputs = [more, self.dependencies]
+        inputs = [more, self.dependencies, self.excluded]
         inputs += [files_in(SDK / folder) for folder in ("vnode", "vnode_build", "wit")]
         inputs += [(SDK / name).read_bytes() for name in ("component.py", "world.wit")]
         for folder in self.site_packages():

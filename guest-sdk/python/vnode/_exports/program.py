@@ -11,7 +11,7 @@ from pathlib import Path
 
 from .. import _ambient, _runtime, _typed
 from .._failure import SOURCES, explain
-from .._platform import missing, packing
+from .._platform import adapters, missing, packing, scratch, scratch_calls
 from .._platform.bundle import Bundle
 from .._service import Service
 
@@ -28,17 +28,25 @@ if "source" in FEATURES:
     from .. import _sources
 
 
+class _NativePackages(Exception):
+    """Has the names of the packages that have no fallback in Python."""
+
+
 @contextmanager
 def building() -> Iterator[None]:
     """Does whatever need not wait for an instance, and reports to vnode_build/compiler.py."""
     report: dict[str, object] = {}
     try:
         _install_platform()
-        _load_project()
-        report["warnings"] = list(_preload())
+        with scratch.loading(), _refusing_native_packages():
+            _load_project()
+            report["warnings"] = list(_preload())
         yield
         report["has_sqlite"] = "_sqlite3" in sys.modules
         _pack()
+    except _NativePackages as refusal:
+        report["refused"] = refusal.args[0]
+        raise
     except BaseException as exception:
         report["error"] = _explain_load(exception)
         raise
@@ -51,17 +59,42 @@ def _install_platform() -> None:
     packing.use_bytecode_cache()
     packing.add_time_zones(_bundle)
     _for_good.enter_context(_bundle.mounted())
+    scratch_calls.install()
+    adapters.install(lambda: True)
     reasons = {module: missing.native(name, module) for module, name in _PLAN["native"].items()}
     reasons |= {module: missing.unavailable(module) for module in missing.UNAVAILABLE}
     sys.meta_path.insert(0, missing.Finder(reasons))
     if _PLAN["has_loop"]:
-        from .._platform import httpx, loop, ssl
+        from .._platform import httpx, loop
 
         loop.install()
+    if "vnode.wsgi" in _PLAN["modules"]:
+        from .._platform.adapters import threads
+
+        threads.separate_locals()
+    # This comes after asyncio, which then does without `ssl`.
+    adapters.provide_ssl()
+    if _PLAN["has_loop"]:
         httpx.install([one for one in httpx.MODULES if one in _PLAN["packages"]], lambda: True)
-        sys.modules["ssl"] = ssl
         if "anyio" in _PLAN["packages"]:
             import_module("anyio._backends._asyncio")
+
+
+@contextmanager
+def _refusing_native_packages() -> Iterator[None]:
+    """Judges after the block, because the top level may configure a package before its import."""
+    if not _PLAN["native"]:
+        yield
+        return
+    from .._platform.natives import Attempts
+
+    sys.meta_path.insert(0, attempts := Attempts(_PLAN["native"]))
+    try:
+        yield
+    finally:
+        if refused := list(attempts.without_fallback(_PLAN["native_users"])):
+            raise _NativePackages(refused)
+        sys.meta_path.remove(attempts)
 
 
 def _load_project() -> None:
@@ -91,6 +124,7 @@ def _pack() -> None:
     if "source" not in FEATURES:
         packing.add_folder(_bundle, SOURCES)
     packing.add_folder(_bundle, packing.PACKAGES)
+    packing.add_folder(_bundle, adapters.__path__[0])
     packing.add_folder(_bundle, packing.STANDARD_LIBRARY, left_out)
     sys.meta_path.insert(0, missing.Finder({one: missing.not_requested(one) for one in left_out}))
     sys.path_importer_cache.clear()
@@ -116,7 +150,7 @@ def service() -> Service:
 
 def _import_from_section() -> Service:
     try:
-        with _sources.loading(source.read(), _bundle):
+        with _sources.loading(source.read(), _bundle), scratch.loading():
             return _import_service()
     except BaseException as exception:
         # The host shows this as the reason of the trap. Raising would bury it in a traceback.

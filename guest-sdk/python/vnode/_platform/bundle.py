@@ -50,7 +50,7 @@ class Bundle:
             *((module, name, _stat) for module in (os, posix) for name in ("stat", "lstat")),
             *((module, "listdir", _list) for module in (os, posix)),
             (tokenize, "_builtin_open", _open),
-            (os, "scandir", _Scan),
+            (os, "scandir", lambda found, path: Scan(path, _list(found, path))),
             (SourceFileLoader, "get_data", _read),
             (SourceFileLoader, "get_code", _code),
         ]
@@ -150,13 +150,21 @@ class _Entry:
     def __fspath__(self) -> str:
         return self.path
 
+    def is_dir(self, **_: object) -> bool:
+        return os.path.isdir(self.path)
+
+    def is_file(self, **_: object) -> bool:
+        return os.path.isfile(self.path)
+
     def __getattr__(self, name: str) -> Any:
         return getattr(Path(self.path), name)
 
 
-class _Scan(Iterator[_Entry]):
-    def __init__(self, found: _Folder | bytes, path: str) -> None:
-        self._entries = (_Entry(path, name) for name in _list(found, path))
+class Scan(Iterator[_Entry]):
+    """The result of `os.scandir`."""
+
+    def __init__(self, folder: str, names: list[str]) -> None:
+        self._entries = (_Entry(folder, name) for name in names)
 
     def __next__(self) -> _Entry:
         return next(self._entries)

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 BUILDABLE = {"jiter", "pydantic-core"}
 """The packages whose native extensions the build compiles."""
 
-_UNAVAILABLE = "_bz2 _ctypes _curses _lzma _ssl _zstd fcntl grp mmap pwd readline resource termios"
+_UNAVAILABLE = "_bz2 _ctypes _curses _lzma _zstd fcntl grp mmap pwd readline resource termios"
 UNAVAILABLE = frozenset(_UNAVAILABLE.split())
 """The standard library's extensions that the interpreter lacks."""
 

@@ -189,18 +189,28 @@ class TestNode(ProcedureNode):
         is_token = token.count(".") == 2 and token.startswith(("test.", "ey"))
         return self._tokens.verify(token, self.now_ms) if is_token else self._user
 
+    def _admit(self, request: Request, route: Route) -> User | None:
+        try:
+            user = self._user_of(request)
+        except Error:
+            # A mounted application may have its own tokens.
+            if route.anonymous and route.method.endswith("ANY"):
+                return None
+            raise
+        _require_user(user, route.anonymous)
+        return user
+
     def _answer(self, app: App, request: Request, client: Client) -> Response:
         if request.path.startswith(URL_PREFIX):
             return self._files[app.name].serve(request, self.now_ms)
         name = request.path.removeprefix(f"/_vnode/call/{app.name}/")
         if name != request.path:
             return self._call_public(app, name.upper(), request, self._user_of(request))
-        found = _routing.find_route(app, request)
+        found = _routing.find_route(app, request) or _routing.find_mount(app, request)
         try:
             if found is None:
                 return _routing.file_response(app, request)
-            user = self._user_of(request)
-            _require_user(user, found[0].anonymous)
+            user = self._admit(request, found[0])
         except Error as refusal:
             if shaping := _routing.find_error_route(app, request, refusal):
                 with suppress(Error):

@@ -34,26 +34,40 @@ def find_route(app: App, request: Request) -> tuple[Route, dict[str, str]] | Non
     return None
 
 
+def find_mount(app: App, request: Request) -> tuple[Route, dict[str, str]] | None:
+    """The mounted application that takes a request which no route or file answers."""
+    is_file = request.method in ("GET", "HEAD") and _file_path(request) in app.files
+    mount = None if is_file else _route_above(app, request, "ANY")
+    return mount and (mount, {"origin": f"http://{request.header('host') or 'localhost'}"})
+
+
+def _route_above(app: App, request: Request, method: str) -> Route | None:
+    """Among the routes with this method, the one with the longest prefix of the request's path."""
+    path = [unquote(segment) for segment in _segments(request.path)]
+    routes = (one for one in app.routes if one.method.removeprefix("CROSS_SITE_") == method)
+    depths = {one: len(_segments(one.path)) for one in routes}
+    covering = [one for one, depth in depths.items() if _match(one, path[:depth]) is not None]
+    return max(covering, key=depths.__getitem__) if covering and path[:1] != ["_vnode"] else None
+
+
 def find_error_route(
     app: App, request: Request, refusal: Error
 ) -> tuple[Route, dict[str, str]] | None:
     """The route that shapes a refusal of the host, with its parameters."""
     path = [unquote(segment) for segment in _segments(request.path)]
-    depths = {one: len(_segments(one.path)) for one in app.routes if one.method == "ERROR"}
-    covering = [one for one, depth in depths.items() if _match(one, path[:depth]) is not None]
-    if not covering or path[:1] == ["_vnode"]:
+    if (route := _route_above(app, request, "ERROR")) is None:
         return None
-    has_route = any(_match(one, path) is not None for one in app.routes if one not in depths)
+    has_route = any(_match(one, path) is not None for one in app.routes if one.method != "ERROR")
     params = {"status": "404", "code": refusal.code, "message": refusal.message, "request_id": "0"}
     if refusal.code == "UNAUTHORIZED":
         params.update(status="401")
     elif has_route or request.path in app.files:
         params.update(status="405", code="INVALID", message="this path allows only other methods")
-    return max(covering, key=lambda one: depths[one]), params
+    return route, params
 
 
 def file_response(app: App, request: Request) -> Response:
-    path = request.path + "index.html" * request.path.endswith("/")
+    path = _file_path(request)
     if request.method != "GET" or path not in app.files:
         raise NotFound("not found")
     media_type = mimetypes.guess_type(path)[0] or "application/octet-stream"
@@ -63,6 +77,10 @@ def file_response(app: App, request: Request) -> Response:
 def error_response(app: App, error: Error) -> Response:
     status = app.statuses.get(error.code) or _HOST_STATUSES.get(error.code, 400)
     return Response.json({"error": {"code": error.code, "message": error.message}}, status)
+
+
+def _file_path(request: Request) -> str:
+    return request.path + "index.html" * request.path.endswith("/")
 
 
 def _segments(path: str) -> list[str]:

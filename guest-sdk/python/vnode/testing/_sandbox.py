@@ -5,12 +5,13 @@ import os
 import sys
 from importlib.metadata import packages_distributions
 from importlib.util import find_spec
+from pathlib import Path
 from threading import Thread
 from traceback import walk_stack
 from typing import Any
 
 from .. import _runtime
-from .._platform import httpx, loop, missing
+from .._platform import adapters, httpx, loop, missing, scratch, scratch_calls
 
 _PROCESSES = ("subprocess.Popen", "os.system", "os.fork", "os.posix_spawn")
 _SOCKETS = ("socket.__new__", "socket.getaddrinfo")
@@ -20,6 +21,9 @@ _start = Thread.start
 
 def install() -> None:
     loop.install()
+    scratch_calls.install(_is_in_memory)
+    adapters.install(_is_guest)
+    scratch.top_level = _RealTopLevel(None)
     httpx.install(filter(find_spec, httpx.MODULES), _is_guest)
     sys.addaudithook(_audit)
     Thread.start = _start_thread  # type: ignore[method-assign]
@@ -29,13 +33,37 @@ def _is_guest() -> bool:
     return _runtime.transaction is not _runtime.IDLE
 
 
+def _is_in_memory(path: str) -> bool:
+    """A project or its packages may be in the real /tmp, and must stay readable."""
+    if not _is_guest():
+        return False
+    folders = [one for one in (*sys.path, sys.pycache_prefix or "") if one.startswith("/tmp/")]
+    return path.split("/")[:3] not in [one.split("/")[:3] for one in folders] and _is_confined()
+
+
+class _RealTopLevel(scratch.Space):
+    """The top level of a guest's modules has run natively, so what it has created is on disk."""
+
+    def find(self, path: str) -> scratch.Node | None:
+        running, _runtime.transaction = _runtime.transaction, _runtime.IDLE
+        try:
+            if os.path.isdir(path):
+                return scratch.Node(None, 0o777)
+            if path.startswith(f"{scratch.ROOT}/tmp") and os.path.isfile(path):
+                return scratch.Node(bytearray(Path(path).read_bytes()), 0o644)
+            return super().find(path)
+        finally:
+            _runtime.transaction = running
+
+
 def _is_confined() -> bool:
     """Whether a guest is asking, and not a test's own function or a debugger that it has called."""
     if not _is_guest() or "pydevd" in sys.modules:
         return False
     for frame, _ in walk_stack(sys._getframe(1)):
         module = str(frame.f_globals.get("__name__"))
-        if module != __name__ and module.partition(".")[0] not in sys.stdlib_module_names:
+        is_platform = module == __name__ or module.startswith("vnode._platform.")
+        if not is_platform and module.partition(".")[0] not in sys.stdlib_module_names:
             return not module.rpartition(".")[2].startswith(("test_", "conftest"))
     return False
 

@@ -1,0 +1,1 @@
+"""What `vnode.wsgi` and `vnode.asgi` share."""

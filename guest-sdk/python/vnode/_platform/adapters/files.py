@@ -1,0 +1,35 @@
+"""Fits `tempfile` and `shutil` to the files of _platform/scratch.py."""
+
+import os
+from typing import Any
+
+from ..scratch import ROOT
+from . import replace
+
+
+def adapt_tempfile(tempfile: Any) -> None:
+    def folder(_: object) -> str:
+        chosen: str = os.fsdecode(tempfile.tempdir or "")
+        return chosen if chosen.startswith(f"{ROOT}/") else ROOT
+
+    replace(tempfile, "_gettempdir", folder)
+    # The original generator belongs to the instance, so a replay would get other names.
+    replace(tempfile._RandomNameSequence, "__next__", lambda *_: os.urandom(6).hex())
+    # This class has copied the functions, possibly before they knew of the files in memory.
+    closer = tempfile._TemporaryFileCloser
+    for method in (closer.close, getattr(closer, "cleanup", closer.close)):
+        defaults = method.__defaults__ or ()
+        method.__defaults__ = tuple(os.unlink if callable(one) else one for one in defaults)
+
+
+def adapt_shutil(shutil: Any) -> None:
+    # A folder in memory has no descriptor, and holds no symbolic link to beware of.
+    def remove_tree(original: Any, *args: Any, **options: Any) -> None:
+        before = shutil._use_fd_functions, getattr(shutil, "_rmtree_impl", None)
+        shutil._use_fd_functions, shutil._rmtree_impl = False, shutil._rmtree_unsafe
+        try:
+            original(*args, **options)
+        finally:
+            shutil._use_fd_functions, shutil._rmtree_impl = before
+
+    replace(shutil, "rmtree", remove_tree)
