@@ -55,6 +55,9 @@ def _time() -> float:
 
 
 def _sleep(seconds: Any, /) -> None:
+    # Libraries that retry sleep for no time if they are told not to wait.
+    if seconds == 0:
+        return
     if _runtime.transaction is not IDLE:
         raise RuntimeError(
             "a guest cannot sleep; use effects.set_timer, effects.wait or a workflow, "

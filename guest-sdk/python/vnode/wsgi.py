@@ -12,10 +12,10 @@ import sys
 from collections.abc import Callable, Iterable
 from contextvars import copy_context
 from functools import partial
-from typing import Any, Unpack
+from typing import Any, Self, Unpack
 from urllib.parse import unquote
 
-from ._mount.outgoing import Outgoing
+from ._mount.outgoing import PIECE_BYTES, Outgoing
 from ._mount.route import Exchange, MountOptions, declare
 from .app import App
 from .fetch import Aborted
@@ -76,6 +76,26 @@ def _start_response(
     return outgoing.hold
 
 
+class _FileWrapper:
+    """Reads in larger blocks than frameworks do, because each costs a round."""
+
+    def __init__(self, file: Any, block_size: int = PIECE_BYTES) -> None:
+        self._file = file
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> bytes:
+        block: bytes = self._file.read(PIECE_BYTES)
+        if not block:
+            raise StopIteration
+        return block
+
+    def close(self) -> None:
+        if hasattr(self._file, "close"):
+            self._file.close()
+
+
 async def _environ(exchange: Exchange) -> dict[str, Any]:
     request = exchange.request
     body = io.BytesIO(request.body)
@@ -106,6 +126,7 @@ async def _environ(exchange: Exchange) -> dict[str, Any]:
         "wsgi.url_scheme": exchange.scheme,
         "wsgi.input": body,
         "wsgi.input_terminated": True,
+        "wsgi.file_wrapper": _FileWrapper,
         "wsgi.errors": sys.stderr,
         "wsgi.multithread": True,
         "wsgi.multiprocess": True,

@@ -19,6 +19,7 @@ PACKAGE = "componentize-py==0.25.1"
 FEATURES = {"app", "fetch", "identity", "migration", "outbound", "table"}
 """The SDK's modules that need a world of world.wit. Older hosts lack those interfaces."""
 
+_SQLITE_USE = re.compile(rb"sqlite(\+pysqlite)?://|backends\.sqlite3")
 # These huge functions run only before the snapshot, or when the interpreter exits.
 _SPENT = {
     "__wasm_apply_data_relocs",
@@ -73,6 +74,8 @@ def componentize(project: Project, features: Set[str], modules: Set[str], output
         has_loop = "app" in features and needs_loop
         features = features | {"fetch"} if has_loop else features
         code = b"".join(text for path, text in project.sources.items() if path.endswith(".py"))
+        # SQLAlchemy and Django import the driver that a URL or a setting names.
+        modules = modules | {"sqlite3"} if _SQLITE_USE.search(code) else modules
         plan = {
             "features": features,
             "absent": FEATURES - features,
@@ -90,6 +93,8 @@ def componentize(project: Project, features: Set[str], modules: Set[str], output
         command = [*_command(project, features, scratch), "componentize", *paths, "component"]
         built = Path(scratch, "component.wasm")
         report = _run(project, [*command, "--output", built], Path(scratch, "report.json"))
+        if "is_too_large" in report:
+            sys.exit(packages.too_large(staged))
         if "refused" in report:
             sys.exit(packages.refusal(staged, report["refused"]))
         unused = partial(_unused_functions, has_sqlite=report["has_sqlite"])
@@ -105,6 +110,9 @@ def _run(project: Project, command: list[str | Path], report_file: Path) -> dict
     env = os.environ | {"VIRTUAL_ENV": str(project.venv.resolve()), "RUST_BACKTRACE": "0"}
     done = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
     report: dict[str, Any] = json.loads(report_file.read_bytes()) if report_file.exists() else {}
+    # The compiler's engine copies at most 128 MiB out of an instance.
+    if "too much data is being copied" in done.stderr:
+        return {"is_too_large": True}
     if done.returncode != 0 and "refused" not in report:
         sys.exit(f"error: cannot compile {project.name}: {report.get('error', done.stderr)}")
     return report

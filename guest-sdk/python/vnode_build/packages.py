@@ -103,6 +103,14 @@ def refusal(staged: Packages, names: list[str]) -> str:
     return "\n".join(lines)
 
 
+def too_large(staged: Packages) -> str:
+    return (
+        "error: the loaded modules and the packages' data exceed the 128 MiB of a snapshot\n"
+        f"  largest packages: {staged.largest()}\n"
+        "  next: remove a package, or move it to another service"
+    )
+
+
 def warnings(staged: Packages, size: int, memory: int) -> Iterator[str]:
     if names := ", ".join(sorted({*staged.missing.values()})):
         yield f"a guest has only the Python code of {names}, without the native extensions"

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from .. import _ambient, _runtime, _typed
 from .._failure import SOURCES, explain
-from .._platform import adapters, missing, packing, scratch, scratch_calls
+from .._platform import adapters, missing, overlay, packing
 from .._platform.bundle import Bundle
 from .._service import Service
 
@@ -38,7 +38,7 @@ def building() -> Iterator[None]:
     report: dict[str, object] = {}
     try:
         _install_platform()
-        with scratch.loading(), _refusing_native_packages():
+        with overlay.loading(), _refusing_native_packages():
             _load_project()
             report["warnings"] = list(_preload())
         yield
@@ -59,7 +59,8 @@ def _install_platform() -> None:
     packing.use_bytecode_cache()
     packing.add_time_zones(_bundle)
     _for_good.enter_context(_bundle.mounted())
-    scratch_calls.install()
+    overlay.install()
+    overlay.lend_descriptors(_bundle)
     adapters.install(lambda: True)
     reasons = {module: missing.native(name, module) for module, name in _PLAN["native"].items()}
     reasons |= {module: missing.unavailable(module) for module in missing.UNAVAILABLE}
@@ -116,7 +117,8 @@ def _preload() -> Iterator[str]:
             # The guest has loaded without it, and may never need it.
             yield f"`import {module}` fails in a guest: {exception}"
     packing.preload({*_PLAN["attributes"]})
-    packing.warm_openai()
+    if {*_PLAN["packages"]} - {"tzdata"}:
+        import_module("vnode._platform.warming").warm(SOURCES)
 
 
 def _pack() -> None:
@@ -150,7 +152,7 @@ def service() -> Service:
 
 def _import_from_section() -> Service:
     try:
-        with _sources.loading(source.read(), _bundle), scratch.loading():
+        with _sources.loading(source.read(), _bundle), overlay.loading():
             return _import_service()
     except BaseException as exception:
         # The host shows this as the reason of the trap. Raising would bury it in a traceback.

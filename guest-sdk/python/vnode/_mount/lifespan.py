@@ -8,11 +8,14 @@ import asyncio
 import os
 import random
 from collections.abc import Awaitable, Callable, MutableMapping
-from typing import Any, NoReturn
+from typing import Any, NoReturn, TypeVar, TypeVarTuple
 
 from .. import _ambient, log
-from .._platform import scratch
+from .._platform import overlay
 from .._platform.outside import outside_procedure
+
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
 
 _NO_WAITING = (
     "a lifespan cannot wait for the host or keep a task running; make calls and requests in a "
@@ -36,7 +39,9 @@ class _Loop(asyncio.BaseEventLoop):
         self._now += timeout
         return []
 
-    def run_in_executor(self, executor: Any, func: Any, *args: Any) -> asyncio.Future[Any]:
+    def run_in_executor(
+        self, executor: Any, func: Callable[[*Ts], T], *args: *Ts
+    ) -> asyncio.Future[T]:
         (future := self.create_future()).set_result(func(*args))
         return future
 
@@ -62,7 +67,7 @@ class Lifespan:
         """A request's copy of the state. If the startup fails, the next request tries again."""
         if self._state is None:
             generator = random.Random(self._seed)
-            with outside_procedure(), scratch.loading(), _ambient.seeded(generator):
+            with outside_procedure(), overlay.loading(), _ambient.seeded(generator):
                 self._state = self._start()
         return dict(self._state)
 

@@ -8,7 +8,7 @@ from ..web import Response
 
 # A whole response needs no operation, and the host can compress it and give its length.
 WHOLE_BYTES_MAX = 1 << 20
-_PIECE_BYTES = 256 << 10
+PIECE_BYTES = 256 << 10
 
 
 class Outgoing:
@@ -18,7 +18,7 @@ class Outgoing:
         """Whether the application has written, and so can no longer replace its response."""
         self._omits_body = self._is_head = is_head
         self._length: int | None = None
-        self._written = 0
+        self._written = self._sent = 0
         self._held: list[bytes] = []
         self._stream: tuple[Operations, int, Operation] | None = None
 
@@ -49,7 +49,11 @@ class Outgoing:
     async def write(self, chunk: bytes) -> None:
         """Raises `Aborted` if the client has left."""
         self.hold(chunk)
-        if not self._omits_body and (self._length is None or self._length > WHOLE_BYTES_MAX):
+        if self._omits_body:
+            return
+        # A body of a known length is no live stream, and each write costs a round.
+        is_large = self._length and self._length > WHOLE_BYTES_MAX
+        if self._length is None or (is_large and self._written - self._sent >= PIECE_BYTES):
             await self._flush()
 
     async def finish(self, *, at_once: bool = False) -> Response:
@@ -76,9 +80,9 @@ class Outgoing:
             head = {"status": self.response.status, "headers": self.response.headers, "body": id}
             self._stream = operations, id, operations.begin("respond", head)
         operations, id, _ = self._stream
-        data, self._held = b"".join(self._held), []
-        for at in range(0, len(data), _PIECE_BYTES):
-            await operations.begin("write", {"body": id}, data[at : at + _PIECE_BYTES])
+        data, self._held, self._sent = b"".join(self._held), [], self._written
+        for at in range(0, len(data), PIECE_BYTES):
+            await operations.begin("write", {"body": id}, data[at : at + PIECE_BYTES])
         return self._stream
 
 

@@ -11,6 +11,7 @@ import marshal
 import os
 import posix
 import stat
+import time
 import tokenize
 import zlib
 from collections.abc import Callable, Iterator
@@ -24,6 +25,7 @@ from typing import IO, Any, Self, TypeAlias
 _Folder: TypeAlias = dict[str, "_Folder | bytes"]
 # The first byte of a file says what follows: its data, that compressed, or compressed bytecode.
 PLAIN, COMPRESSED, BYTECODE = b"p", b"z", b"b"
+_BUILT_AT = int(time.time())
 
 
 @cache
@@ -62,6 +64,10 @@ class Bundle:
         finally:
             for original in originals:
                 setattr(*original)
+
+    def has(self, path: object) -> bool:
+        """Whether the path is in one of the bundle's folders. Raises if nothing is there."""
+        return self._find(path) is not None
 
     def _overlay(self, name: str, ours: Callable[..., Any], real: Callable[..., Any]) -> object:
         def function(*args: Any, **options: Any) -> Any:
@@ -119,7 +125,8 @@ def _open(
     encoding: str | None = None,
     errors: str | None = None,
     newline: str | None = None,
-    **_: object,
+    *_: object,
+    **__: object,
 ) -> IO[Any]:
     if {*mode} - {*"rbt"}:
         raise _error(errno.EACCES, path)
@@ -131,8 +138,18 @@ def _open(
 def _stat(found: _Folder | bytes, path: str, **_: object) -> os.stat_result:
     mode = stat.S_IFDIR | 0o555 if isinstance(found, dict) else stat.S_IFREG | 0o444
     has_data = isinstance(found, bytes) and found.startswith((PLAIN, COMPRESSED))
-    size = len(_read(found, path)) if has_data else 0
-    return os.stat_result((mode, id(found), 0, 1, 0, 0, size, 0, 0, 0))
+    data = _read(found, path) if has_data else b""
+    # Frameworks make an ETag of the size and the time, and in development a file changes without
+    # a build. So the fraction of a second follows the content.
+    modified = _BUILT_AT + zlib.crc32(data) % 1_000_000 / 1e6
+    return status(mode, id(found), len(data), modified)
+
+
+def status(mode: int, inode: int, size: int, modified: float) -> os.stat_result:
+    names = ("st_atime", "st_mtime", "st_ctime")
+    more = dict.fromkeys(names, modified) | {"st_blksize": io.DEFAULT_BUFFER_SIZE}
+    more |= {f"{name}_ns": round(modified * 1e6) * 1000 for name in names}
+    return os.stat_result((mode, inode, 0, 1, 0, 0, size, *[int(modified)] * 3), more)
 
 
 def _list(found: _Folder | bytes, path: str) -> list[str]:

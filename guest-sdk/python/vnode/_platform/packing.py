@@ -9,7 +9,6 @@ import warnings
 import zlib
 from collections.abc import Iterator, Set
 from contextlib import suppress
-from importlib import import_module
 from importlib.machinery import SourceFileLoader
 from importlib.util import source_hash
 from types import CodeType, FunctionType
@@ -79,18 +78,6 @@ def preload(names: Set[str]) -> None:
                         module = __import__(step.argval, scope, None, members.argval, level.argval)
                         for member in members.argval:
                             getattr(module, member)
-
-
-def warm_openai() -> None:
-    """Builds the validators of the Responses API, which takes longer than a call may."""
-    if "openai.resources.responses" not in sys.modules:
-        return
-    # This uses a private function, without which the first call is only slower.
-    with suppress(ImportError, AttributeError, TypeError):
-        response = {"output": [{"type": "message"}], "tools": [{"type": "function"}]}
-        event = {"type": "response.completed", "response": response}
-        kind = import_module("openai.types.responses").ResponseStreamEvent
-        import_module("openai._models").construct_type(type_=kind, value=event)
 
 
 def _functions(names: Set[str]) -> Iterator[FunctionType]:

@@ -38,7 +38,8 @@ def find_mount(app: App, request: Request) -> tuple[Route, dict[str, str]] | Non
     """The mounted application that takes a request which no route or file answers."""
     is_file = request.method in ("GET", "HEAD") and _file_path(request) in app.files
     mount = None if is_file else _route_above(app, request, "ANY")
-    return mount and (mount, {"origin": f"http://{request.header('host') or 'localhost'}"})
+    origin = f"http://{request.header('host') or 'localhost'}"
+    return (mount, {"origin": origin}) if mount else None
 
 
 def _route_above(app: App, request: Request, method: str) -> Route | None:

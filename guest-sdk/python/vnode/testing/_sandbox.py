@@ -11,7 +11,8 @@ from traceback import walk_stack
 from typing import Any
 
 from .. import _runtime
-from .._platform import adapters, httpx, loop, missing, scratch, scratch_calls
+from .._platform import adapters, httpx, loop, missing, overlay
+from .._platform.adapters import scratch
 
 _PROCESSES = ("subprocess.Popen", "os.system", "os.fork", "os.posix_spawn")
 _SOCKETS = ("socket.__new__", "socket.getaddrinfo")
@@ -21,7 +22,7 @@ _start = Thread.start
 
 def install() -> None:
     loop.install()
-    scratch_calls.install(_is_in_memory)
+    overlay.install(_is_in_memory)
     adapters.install(_is_guest)
     scratch.top_level = _RealTopLevel(None)
     httpx.install(filter(find_spec, httpx.MODULES), _is_guest)
@@ -49,7 +50,7 @@ class _RealTopLevel(scratch.Space):
         try:
             if os.path.isdir(path):
                 return scratch.Node(None, 0o777)
-            if path.startswith(f"{scratch.ROOT}/tmp") and os.path.isfile(path):
+            if path.startswith(f"{overlay.ROOT}/tmp") and os.path.isfile(path):
                 return scratch.Node(bytearray(Path(path).read_bytes()), 0o644)
             return super().find(path)
         finally:

@@ -1,13 +1,17 @@
-"""Fits `tempfile` and `shutil` to the files of _platform/scratch.py."""
+"""Fits `tempfile` and `shutil` to the files of scratch.py."""
 
 import os
+from importlib import import_module
 from typing import Any
 
-from ..scratch import ROOT
+from ..overlay import ROOT
 from . import replace
 
 
 def adapt_tempfile(tempfile: Any) -> None:
+    # No instance should have to load this.
+    import_module(".scratch_calls", __package__)
+
     def folder(_: object) -> str:
         chosen: str = os.fsdecode(tempfile.tempdir or "")
         return chosen if chosen.startswith(f"{ROOT}/") else ROOT

@@ -1,61 +1,19 @@
-"""Leads `open` and the functions of `os` to scratch.py, for its paths and descriptors."""
+"""What `open` and the functions of `os` do with the paths and descriptors of scratch.py."""
 
 import errno
 import io
 import os
 import stat
-import sys
 from collections.abc import Callable
-from functools import wraps
 from typing import Any
 
+from ..bundle import Scan, status
+from ..overlay import is_ours
 from . import scratch
-from .bundle import Scan
 from .scratch import Handle, Node, RawFile, error
 
 _FLAGS = {"r": 0, "w": os.O_CREAT | os.O_TRUNC, "x": os.O_CREAT | os.O_EXCL}
 _FLAGS["a"] = os.O_CREAT | os.O_APPEND
-# The last three copy the function when they are imported.
-_OPENS = {"builtins": "open", "io": "open", "tarfile": "bltn_open"}
-_OPENS |= {"bz2": "_builtin_open", "tokenize": "_builtin_open"}
-_is_in_memory: Callable[[str], bool]
-
-
-def install(is_in_memory: Callable[[str], bool] = lambda _: True) -> None:
-    """`is_in_memory` may leave a path under /tmp to the real file system."""
-    global _is_in_memory
-    _is_in_memory = is_in_memory
-    for module, name in _OPENS.items():
-        if module in sys.modules:
-            _overlay(sys.modules[module], name, _open)
-    for name, function in _FUNCTIONS.items():
-        if hasattr(os, name):
-            _overlay(os, name, function)
-
-
-def _overlay(owner: object, name: str, ours: Callable[..., Any]) -> None:
-    real = getattr(owner, name)
-    targets = 2 if ours is _rename else 1
-
-    @wraps(real)
-    def function(*args: Any, **options: Any) -> Any:
-        named = args[:targets] or [options.get(one) for one in ("file", "path", "src", "dst")]
-        return (ours if any(map(_is_ours, named)) else real)(*args, **options)
-
-    # Like a built-in function, a `staticmethod` does not bind when a class stores it.
-    setattr(owner, name, unbound := staticmethod(function))
-    for supporting in (os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks):
-        if real in supporting:
-            supporting.add(unbound)
-
-
-def _is_ours(target: object) -> bool:
-    if isinstance(target, int):
-        return target >= scratch.FIRST_DESCRIPTOR
-    if not isinstance(target, str | bytes | os.PathLike):
-        return False
-    path = _path(target)
-    return f"{path}/".startswith(f"{scratch.ROOT}/") and _is_in_memory(path)
 
 
 def _path(target: Any) -> str:
@@ -107,14 +65,18 @@ def _os_open(path: Any, flags: int, mode: int = 0o666, **_: object) -> int:
     return scratch.current().open(_path(path), flags, mode)
 
 
+def lend_descriptor(path: Any, flags: int) -> int:
+    """A descriptor for reading a file of the bundle."""
+    with open(path, "rb") as file:
+        node = Node(bytearray(file.read()), 0o444)
+    node.modified = os.stat(path).st_mtime
+    return scratch.current().describe(node, flags)
+
+
 def _stat(path: Any, **_: object) -> os.stat_result:
     node = _node(path)
     mode = node.mode | (stat.S_IFDIR if node.data is None else stat.S_IFREG)
-    names = ("st_atime", "st_mtime", "st_ctime")
-    times = {name: node.modified for name in names}
-    times |= {f"{name}_ns": round(node.modified * 1e6) * 1000 for name in names}
-    fields = (mode, id(node), 0, 1, 0, 0, len(node.data or b""), *[int(node.modified)] * 3)
-    return os.stat_result(fields, times | {"st_blksize": io.DEFAULT_BUFFER_SIZE})
+    return status(mode, id(node), len(node.data or b""), node.modified)
 
 
 def _list(path: Any) -> list[Any]:
@@ -139,7 +101,7 @@ def _remove_file(path: Any, **_: object) -> None:
 
 
 def _rename(src: Any, dst: Any, **_: object) -> None:
-    if not (_is_ours(src) and _is_ours(dst)):
+    if not (is_ours(src) and is_ours(dst)):
         raise error(errno.EXDEV, src)
     space, source, target = scratch.current(), _path(src), _path(dst)
     node = space.own(source)
@@ -173,7 +135,8 @@ def _check(path: Any) -> None:
     _node(path)
 
 
-_FUNCTIONS: dict[str, Callable[..., Any]] = {
+FUNCTIONS: dict[str, Callable[..., Any]] = {
+    "builtins.open": _open,
     "open": _os_open,
     "close": lambda fd: _handle(fd).close(),
     "read": lambda fd, size: _handle(fd).read(size),

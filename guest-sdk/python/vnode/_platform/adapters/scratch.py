@@ -8,17 +8,14 @@ import gc
 import io
 import os
 import stat
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
 
-from .. import _runtime
+from ... import _runtime
+from .. import overlay
+from ..overlay import FIRST_DESCRIPTOR, ROOT
 
-ROOT = "/tmp"
 BYTES_MAX, FILES_MAX = 16 << 20, 1024
-FIRST_DESCRIPTOR = 1 << 24
-"""No real file has a descriptor this high."""
 
 _GARBAGE_BYTES_MAX = 4 << 20
 _FULL = f"a call may have {FILES_MAX} temporary files, with {BYTES_MAX >> 20} MiB in all"
@@ -99,8 +96,6 @@ class Space:
             del self._nodes[path]
 
     def open(self, path: str, flags: int, mode: int) -> int:
-        if len(self.handles) >= FILES_MAX:
-            raise error(errno.EMFILE, path, _FULL)
         if flags & os.O_CREAT and (flags & os.O_EXCL or not self.find(path)):
             self.add(path, Node(bytearray(), mode & ~0o022))
         writes = flags & (os.O_WRONLY | os.O_RDWR)
@@ -111,6 +106,11 @@ class Space:
             raise error(errno.ENOTSUP if is_unnamed else errno.EISDIR, path)
         if writes and flags & os.O_TRUNC:
             node.data.clear()
+        return self.describe(node, flags)
+
+    def describe(self, node: Node, flags: int) -> int:
+        if len(self.handles) >= FILES_MAX:
+            raise error(errno.EMFILE, why=_FULL)
         self._last_descriptor += 1
         self.handles[self._last_descriptor] = Handle(self, self._last_descriptor, node, flags)
         return self._last_descriptor
@@ -131,7 +131,7 @@ class Space:
             raise error(errno.ENOSPC, why=_FULL)
 
     def check_writable(self) -> None:
-        if self is top_level and not _is_loading:
+        if self is top_level and not overlay.is_loading:
             raise error(errno.EROFS, why=_NO_OWNER)
 
 
@@ -234,21 +234,9 @@ class RawFile(io.RawIOBase):
 
 
 top_level = Space(None)
-_is_loading = False
 _of_procedures: WeakKeyDictionary[object, Space] = WeakKeyDictionary()
 _of_command: tuple[object, Space] | None = None
 _alive: WeakSet[Space] = WeakSet()
-
-
-@contextmanager
-def loading() -> Iterator[None]:
-    """Lets the top level create the files that every call then finds."""
-    global _is_loading
-    before, _is_loading = _is_loading, True
-    try:
-        yield
-    finally:
-        _is_loading = before
 
 
 def current() -> Space:
