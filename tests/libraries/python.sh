@@ -1,10 +1,20 @@
 #!/usr/bin/env bash
-# Builds the guest in python-guest/, and tests it and guests/checkout on nodes of target/debug/host.
+# Builds the guests in python-*/, and tests them and guests/checkout on nodes of target/debug/host.
 set -euo pipefail
 
 root=$(cd "$(dirname "$0")/../.." && pwd)
-venv=$root/target/libraries/guest-venv
 "$root/tests/conformance/build-guests.sh" python python_extras
-cd "$root/tests/libraries/python-guest"
-python3 sdk/build.py --venv "$venv" --output "$root/target/guests/libraries-python.wasm"
-"$venv/bin/pytest" --quiet -p no:cacheprovider
+
+# check NAME FOLDER COMPONENT
+check() {
+  local venv=$root/target/libraries/$1-venv
+  cd "$root/tests/libraries/$2"
+  python3 sdk/build.py --venv "$venv" --output "$root/target/guests/$3.wasm"
+  "$venv/bin/pytest" --quiet -p no:cacheprovider
+}
+
+check guest python-guest libraries-python
+check web python-web libraries-python-web
+# These are two guests because all of their packages do not fit into one component.
+check texts python-packages/texts libraries-python-texts
+check tools python-packages/tools libraries-python-tools

@@ -1,4 +1,4 @@
-"""Uses eight ordinary packages, and the parts of the standard library that load files on demand."""
+"""Uses nine ordinary packages, and the parts of the standard library that load files on demand."""
 
 import asyncio
 import email
@@ -9,7 +9,8 @@ import socket
 import threading
 import uuid
 import zipfile
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Annotated
@@ -21,10 +22,11 @@ import jinja2
 import markdown
 import yaml
 from dateutil import parser, tz
+from fastapi import BackgroundTasks, Depends, FastAPI, HTTPException, Request
 from openai import AsyncOpenAI, DefaultAsyncHttpxClient
 from pydantic import BaseModel, Field, HttpUrl
 
-from vnode import config
+from vnode import asgi, config, log
 from vnode.app import App, gather, race
 from vnode.fetch import StreamingResponse, secret_auth, sleep
 from vnode.web import Response
@@ -151,3 +153,34 @@ async def responses() -> list[str]:
     whole = await client.responses.create(model="m", input="tea")
     events = await client.responses.create(model="m", input="milk", stream=True)
     return [whole.output_text, *[event.type async for event in events]]
+
+
+@asynccontextmanager
+async def lifespan(_: FastAPI) -> AsyncIterator[dict[str, httpx.AsyncClient]]:
+    async with httpx.AsyncClient(base_url=config.get("url")) as client:
+        yield {"client": client}
+
+
+def discount() -> Iterator[int]:
+    yield 10
+
+
+api = FastAPI(lifespan=lifespan)
+
+
+@api.post("/lines/{shop}", status_code=201)
+def add_line(
+    shop: str, line: Line, percent: Annotated[int, Depends(discount)], tasks: BackgroundTasks
+) -> dict[str, object]:
+    if shop != "tea":
+        raise HTTPException(404, "no such shop")
+    tasks.add_task(log.info, "added")
+    return {"line": line, "percent": percent}
+
+
+@api.get("/quote")
+async def quote(request: Request) -> str:
+    return (await request.state.client.get("/quotes")).json()["total"]
+
+
+asgi.mount(service, "api", api, path="/api", anonymous=True)

@@ -2,25 +2,18 @@
 
 import gzip
 import json
-import os
-import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from itertools import takewhile
-from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import httpx
 import pytest
 
+import python_nodes
 from app import service
 from vnode.testing import Chunked, HttpRequest, TestNode
-
-TARGET = Path(__file__).parents[4] / "target"
-HOST = os.environ.get("HOST_BINARY", TARGET / "debug/host")
 
 Send = Callable[[str, str, object], tuple[int, str]]
 
@@ -115,35 +108,16 @@ def kit() -> Send:
     return send
 
 
-@contextmanager
-def started_node() -> Iterator[str]:
-    """Gives the URL of its admin API. The node has the default limits."""
-    with TemporaryDirectory() as data:
-        command = [HOST, "--vnode", "ping", "--port", "0", "--data", f"{data}/node"]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
-            try:
-                banner = list(takewhile(lambda line: not line.startswith("ready"), process.stdout))
-                yield next(line.split()[1] for line in banner if line.startswith("http"))
-            finally:
-                process.kill()
-
-
 def deployed(file: str, name: str, url_setting: str) -> Iterator[Send]:
-    def host(*words: str | Path, text: str = "") -> None:
-        subprocess.run([HOST, *words, "--endpoint", admin], input=text, text=True, check=True)
-
     def send(method: str, path: str, body: object) -> tuple[int, str]:
         response = client.request(method, site + path, json=body)
         return response.status_code, response.text
 
     client = httpx.Client(timeout=60, trust_env=False)
-    with client, server("") as elsewhere, server(elsewhere) as url, started_node() as admin:
+    with client, server("") as elsewhere, server(elsewhere) as url:
         options = ("--set", f"{url_setting}={url}", "--allow-http", url, "--allow-http", elsewhere)
-        host("service", "deploy", TARGET / "guests" / file, *options)
-        host("secret", "set", name, "KEY", text="sesame")
-        polls = (client.get(f"{admin}/v1/web").json().get("url") for _ in range(10_000))
-        site = next(filter(None, polls))
-        yield send
+        with python_nodes.deployed(file, name, *options) as site:
+            yield send
 
 
 @pytest.fixture(scope="session")

@@ -28,6 +28,7 @@ ANSWERS = {
     "/use/write": "PermissionError",
     "/use/blocking": "RuntimeError",
     "/httpx": ["a=b+c", "ab", "unpacked", "Bearer sesame", "nobody", "ReadTimeout", "NoneType"],
+    "/api/quote": "7.90",
     "/openai/parse": [LINE, LINE],
     "/openai/responses": ["tea", "response.output_text.delta", "response.completed"],
 }
@@ -51,6 +52,19 @@ def test_pydantic_checks_parameters_and_writes_results(send: Send) -> None:
     status, text = send("POST", "/orders", order | {"lines": [LINE | {"count": 0}]})
     assert status == 422
     assert "greater than 0 at lines[0].count" in text
+
+
+def test_fastapi_runs_plain_handlers_and_describes_them(send: Send) -> None:
+    status, text = send("POST", "/api/lines/tea", {"item": "tea"})
+    assert (status, json.loads(text)) == (201, {"line": LINE, "percent": 10})
+    assert send("POST", "/api/lines/milk", LINE) == (404, '{"detail":"no such shop"}')
+    status, text = send("POST", "/api/lines/tea", LINE | {"count": 0})
+    assert (status, json.loads(text)["detail"][0]["loc"]) == (422, ["body", "count"])
+    schema = json.loads(send("GET", "/api/openapi.json", None)[1])
+    assert (schema["servers"], [*schema["paths"]]) == (
+        [{"url": "/api"}],
+        ["/lines/{shop}", "/quote"],
+    )
 
 
 def test_checkout_asks_for_a_quote(checkout: Send) -> None:
