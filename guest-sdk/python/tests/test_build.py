@@ -69,6 +69,8 @@ def test_an_interpreter_is_built_again_only_if_it_lacks_something(
     assert builds_after("#" * 200) == 4
     section = b'\0\xe5\1\x0cvnode-source{"app.py": 200}\n' + b"#" * 200
     assert Path("out.wasm").read_bytes() == b"component" + section
+    assert [builds_after("import django") for _ in range(2)] == [5, 6]
+    assert "source" not in built[-1]
 
 
 def test_a_release_ends_with_a_hash_of_its_inputs(

@@ -22,9 +22,14 @@ _COMMON = """
 
 def build(project: Project, output: Path) -> None:
     unfinished = output.with_name(f".{output.name}.tmp")
-    shutil.copyfile(_interpreter(project), unfinished)
-    with unfinished.open("ab") as file:
-        file.write(wasm.custom_section(_SECTION, pack(project.sources)))
+    modules = project.imports()
+    if any(module.partition(".")[0] == "django" for module in modules):
+        # Django keeps the settings and models that it has loaded first, so a save would be lost.
+        compiler.build(project, unfinished)
+    else:
+        shutil.copyfile(_interpreter(project, modules), unfinished)
+        with unfinished.open("ab") as file:
+            file.write(wasm.custom_section(_SECTION, pack(project.sources)))
     unfinished.replace(output)
 
 
@@ -34,9 +39,8 @@ def pack(sources: Mapping[str, bytes]) -> bytes:
     return b"".join([sizes.encode(), b"\n", *sources.values()])
 
 
-def _interpreter(project: Project) -> Path:
+def _interpreter(project: Project, modules: set[str]) -> Path:
     """The cached interpreter, which is built again if it lacks a module or its inputs differ."""
-    modules = project.imports()
     features = compiler.features_of(modules)
     component = _CACHE / f"{project.fingerprint(sorted(features)).hex()[:32]}.wasm"
     listing = component.with_suffix(".txt")
