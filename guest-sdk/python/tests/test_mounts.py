@@ -137,6 +137,18 @@ def test_asgi_learns_that_the_client_has_left() -> None:
     assert (node.rows(), node.logs) == ({b"last": b"http.disconnect"}, [])
 
 
+def test_asgi_may_stop_listening_for_a_disconnection() -> None:
+    async def application(scope: Any, receive: Any, send: Any) -> None:
+        assert scope["type"] == "http"
+        await receive()
+        with suppress(TimeoutError):
+            await asyncio.wait_for(receive(), 1)
+        await respond(send, "still there")
+
+    node = mounted(asgi, application)
+    assert (node.request("GET", "/").text, node.logs) == ("still there", [])
+
+
 def with_lifespan(startup: Any) -> TestNode:
     async def application(scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] == "http":

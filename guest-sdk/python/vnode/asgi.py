@@ -49,6 +49,16 @@ def mount(
 async def _serve(application: _Application, lifespan: Lifespan, exchange: Exchange) -> Response:
     scope, connection = _scope(exchange, lifespan.state()), _Connection(exchange)
     running = asyncio.ensure_future(application(scope, connection.receive, connection.send))
+    try:
+        return await _see_through(running, connection, exchange)
+    finally:
+        if connection.watching:
+            connection.watching.cancel()
+
+
+async def _see_through(
+    running: asyncio.Future[None], connection: "_Connection", exchange: Exchange
+) -> Response:
     await asyncio.wait([running, connection.completed], return_when=asyncio.FIRST_COMPLETED)
     if not connection.completed.done():
         if connection.is_over.is_set():
@@ -95,7 +105,7 @@ def _scope(exchange: Exchange, state: dict[str, Any]) -> dict[str, Any]:
 class _Connection:
     def __init__(self, exchange: Exchange) -> None:
         self._exchange, self._has_more = exchange, True
-        self._watching: asyncio.Task[None] | None = None
+        self.watching: asyncio.Task[None] | None = None
         self.completed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.is_over = asyncio.Event()
         """The response is complete, or the client has left."""
@@ -110,7 +120,7 @@ class _Connection:
             except Aborted:
                 self.is_over.set()
         # A task of its own, because Starlette polls with calls that it cancels at once.
-        self._watching = self._watching or asyncio.create_task(self._watch())
+        self.watching = self.watching or asyncio.create_task(self._watch())
         await self.is_over.wait()
         return {"type": "http.disconnect"}
 
