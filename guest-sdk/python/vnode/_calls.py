@@ -176,6 +176,8 @@ class ProcedureRun(Generic[T]):
                 slot.fill(b"=")
             else:
                 slot.fill(result[1:].encode("latin-1"))
+        # A blocking wait changes this list during the round.
+        self._open = still_open
         running, hooks = _Round(context, self), sys.get_asyncgen_hooks()
         sys.set_asyncgen_hooks(None, self._close_generator)
         running.run(self.task)
@@ -187,7 +189,7 @@ class ProcedureRun(Generic[T]):
                 task.drop()
             return None
         begun = self.operations.take_new()
-        self._open = [*still_open, *begun, *running.slots]
+        self._open = [*self._open, *begun, *running.slots]
         return Requested(list(begun.values()), running.calls)
 
     def awaits_host(self) -> bool:

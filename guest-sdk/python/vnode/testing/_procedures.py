@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from .. import _json
 from .._atomic import ATOMIC
 from .._calls import CommandCall, HostCall, ProcedureRun, Requested
-from .._operations import AFTER_ANSWER_MS
+from .._operations import AFTER_ANSWER_MS, Begun
 from .._resp import resp, resp_error
 from .._runtime import Call, HttpRequest, is_instruction
 from .._service import Service
@@ -17,6 +17,7 @@ from ..app import App
 from ..web import Response
 from . import _functions
 from ._atomic import AtomicNode, Reads
+from ._blocking import Waits
 from ._commands import Pending
 from ._entities import Across
 from ._log import Logged
@@ -103,41 +104,54 @@ class ProcedureNode(AtomicNode):
         rounds: list[_Round] = []
         answers: list[tuple[int, Callable[[], T]]] = []
         run.on_answer = lambda _, result: answers.append((self.now_ms, result))
-        is_concurrent = False
+        is_concurrent, client = False, client or Client()
+        entries = OpenList(self._fetch, lambda: self.now_ms, client, self._files[service])
 
         def time_left() -> float:
             return answers[0][0] + AFTER_ANSWER_MS - self.now_ms if answers else inf
 
+        def block(operations: list[Begun]) -> list[bytes]:
+            self._reads.is_interrupted |= bool(self._reads.tags)
+            got: list[list[bytes]] = []
+            steps = got.append, time_left
+            self._run_concurrently(service, user, steps, Requested(operations, []), client, entries)
+            if not got:
+                raise Error(_CUT_OFF, "TIMEOUT")
+            context.time_ms = self.now_ms
+            return got[0]
+
+        waits = Waits(block)
+
         def advance(results: list[bytes]) -> Requested | None:
-            if client and client.step and not client.step.is_awaited:
+            if client.step and not client.step.is_awaited:
                 raise Error("the step was aborted", "CANCELLED")
             if is_concurrent:
                 context.time_ms = self.now_ms
             with self._guest_code(context):
-                rounds.append((results, context.time_ms, run.advance(context, results)))
+                rounds.append((results, context.time_ms, waits.advance(run, context, results)))
             if requested := rounds[-1][2]:
                 self._reads.is_interrupted |= bool(requested.operations and self._reads.tags)
                 self._add_round(service, requested.calls, self._reads)
             return requested
 
         try:
-            if requested := self._run_in_rounds(service, user, advance):
+            if requested := self._run_in_rounds(service, user, advance, waits):
                 is_concurrent, steps = True, (advance, time_left)
-                self._run_concurrently(service, user, steps, requested, client or Client())
+                self._run_concurrently(service, user, steps, requested, client, entries)
         finally:
             run.drop()
         if replayed_as:
             again = MemoryContext(user, context.time_ms, context.seed)
-            self._replay_procedure(replayed_as, ProcedureRun(start()), again, rounds)
+            self._replay_procedure(replayed_as, ProcedureRun(start()), again, rounds, waits)
         return answers[0][1]() if answers else run.task.result()
 
     def _run_in_rounds(
-        self, service: str, user: User | None, advance: _Advance
+        self, service: str, user: User | None, advance: _Advance, waits: Waits
     ) -> Requested | None:
         """Runs a procedure to its end, or returns its first round that has an operation."""
         results: list[bytes] = []
         rounds = count = size = 0
-        while (requested := advance(results)) and not requested.operations:
+        while (requested := advance(results)) and not (requested.operations or waits.has_waited):
             calls = requested.calls
             rounds, count = rounds + 1, count + len(calls)
             if rounds > _ROUNDS_MAX or count > _CALLS_MAX:
@@ -156,9 +170,9 @@ class ProcedureNode(AtomicNode):
         steps: tuple[_Advance, Callable[[], float]],
         requested: Requested | None,
         client: Client,
+        entries: OpenList,
     ) -> None:
         """Resumes a procedure whenever anything has ended. The clock moves while nothing can."""
-        entries = OpenList(self._fetch, lambda: self.now_ms, client, self._files[service])
         deadline, (advance, time_left) = self.now_ms + _LIFETIME_MS, steps
         while requested:
             calls = [self._await_call(service, call, user) for call in requested.calls]
@@ -215,12 +229,13 @@ class ProcedureNode(AtomicNode):
         run: ProcedureRun[Any],
         context: MemoryContext,
         rounds: list[_Round],
+        waits: Waits,
     ) -> None:
         run.on_answer = lambda *_: None
         with self._guest_code(context, is_replay=True):
             for results, time_ms, logged in rounds:
                 context.time_ms = time_ms
-                if (replayed := run.advance(context, results)) != logged:
+                if (replayed := waits.replay(run, context, results)) != logged:
                     break
             run.drop()
         if _has_other_arguments(replayed, logged):
