@@ -18,3 +18,4 @@ check web python-web libraries-python-web
 # These are two guests because all of their packages do not fit into one component.
 check texts python-packages/texts libraries-python-texts
 check tools python-packages/tools libraries-python-tools
+check clients python-clients libraries-python-clients

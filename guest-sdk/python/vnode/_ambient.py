@@ -17,6 +17,8 @@ from . import _runtime
 from ._runtime import IDLE
 
 _real_time_ns, _real_sleep = time.time_ns, time.sleep
+sleep_in_procedure: Callable[[float], None] | None = None
+"""Set where a procedure can block."""
 
 
 class _CommandRandom(random.Random):
@@ -57,6 +59,9 @@ def _time() -> float:
 def _sleep(seconds: Any, /) -> None:
     # Libraries that retry sleep for no time if they are told not to wait.
     if seconds == 0:
+        return
+    if sleep_in_procedure and hasattr(_runtime.transaction, "procedure"):
+        sleep_in_procedure(seconds)
         return
     if _runtime.transaction is not IDLE:
         raise RuntimeError(

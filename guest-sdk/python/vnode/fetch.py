@@ -167,10 +167,15 @@ async def stream(method: str, url: str, **options: Unpack[FetchOptions]) -> Inco
 def secret_auth(
     name: str, prefix: str = "Bearer ", *, header: str = "authorization"
 ) -> Callable[[Any], Any]:
-    """An `auth` for httpx, with which the host sets a header to `prefix` and the named secret."""
+    """An `auth` for httpx or requests. The host sets a header to `prefix` and the named secret."""
+    secret = Secret(name, prefix)
 
     def authorize(request: Any) -> Any:
-        request.extensions["vnode.secret"] = request.url, {header.lower(): Secret(name, prefix)}
+        if hasattr(request, "extensions"):
+            request.extensions["vnode.secret"] = request.url, {header.lower(): secret}
+        else:
+            request.headers[header] = value = _SecretHeader(f"<the secret {name}>")
+            value.secret, value.url = secret, request.url
         return request
 
     return authorize
@@ -221,6 +226,13 @@ def _prepare(
     if batched:
         request.headers["vnode-batched"] = "true"
     return request, content
+
+
+class _SecretHeader(str):
+    """A header's value in requests. It counts by its type, so no user's text can name a secret."""
+
+    secret: Secret
+    url: str
 
 
 class _Upload:

@@ -72,10 +72,12 @@ def componentize(project: Project, features: Set[str], modules: Set[str], output
         imports_asyncio = any(one.partition(".")[0] == "asyncio" for one in modules)
         needs_loop = staged.need_event_loop or imports_asyncio or "vnode.asgi" in modules
         has_loop = "app" in features and needs_loop
-        features = features | {"fetch"} if has_loop else features
         code = b"".join(text for path, text in project.sources.items() if path.endswith(".py"))
         # SQLAlchemy and Django import the driver that a URL or a setting names.
         modules = modules | {"sqlite3"} if _SQLITE_USE.search(code) else modules
+        may_block = staged.may_block or packages.BLOCKING_USE.search(code) or b"time.sleep(" in code
+        blocks = "app" in features and bool(may_block or "httpx" in staged.sizes)
+        features = features | {"fetch"} if has_loop or blocks else features
         plan = {
             "features": features,
             "absent": FEATURES - features,
@@ -85,6 +87,7 @@ def componentize(project: Project, features: Set[str], modules: Set[str], output
             "native": staged.missing,
             "native_users": staged.native_users,
             "has_loop": has_loop,
+            "blocks": blocks,
         }
         Path(scratch, "plan.json").write_text(json.dumps(plan, default=sorted))
         # The component sees each of these folders under its number.

@@ -20,6 +20,7 @@ _EXTRA = re.compile(r"""extra\s*==\s*['"]([^'"]+)""")
 # Where the component's interpreter finds the packages.
 _MOUNTED = "/3/"
 _NOT_LIBRARY = {"__main__", "test", "tests", "testing"}
+BLOCKING_USE = re.compile(rb"http\.client|urllib\.request|urlopen\(")
 _LOOP_USE = re.compile(rb"asyncio\.(sleep|create_task|gather|get_running_loop|get_event_loop)\(")
 
 
@@ -34,6 +35,8 @@ class Packages:
     needed_by: dict[str, str] = field(default_factory=dict)
     """A package that depends on each one that the project does not list itself."""
     need_event_loop: bool = False
+    may_block: bool = False
+    """Whether a package uses the standard library's HTTP client."""
 
     def largest(self) -> str:
         ranked = sorted(self.sizes.items(), key=lambda one: -one[1])
@@ -64,6 +67,7 @@ def stage(project: Project, folder: Path) -> Packages:
             if file.suffix == ".py":
                 code[file] = content
         staged.need_event_loop |= any(map(_LOOP_USE.search, code.values()))
+        staged.may_block |= any(map(BLOCKING_USE.search, code.values()))
         if natives := [module for module, owner in staged.missing.items() if owner == name]:
             staged.native_users[name] = _users(natives, code)
     return staged

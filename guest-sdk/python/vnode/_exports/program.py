@@ -69,6 +69,8 @@ def _install_platform() -> None:
         from .._platform import httpx, loop
 
         loop.install()
+    if _PLAN["blocks"]:
+        import_module("vnode._platform.wire")
     if "vnode.wsgi" in _PLAN["modules"]:
         from .._platform.adapters import threads
 

@@ -1,22 +1,20 @@
 """Makes the default transport of httpx, and of its fork httpx2, send requests through the host."""
 
 import asyncio
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import AsyncExitStack, ExitStack
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from contextlib import AsyncExitStack, ExitStack, contextmanager
 from functools import partial
 from importlib import import_module
-from typing import Any, NoReturn, TypeVar
+from typing import Any, TypeVar
 
+from .. import _blocking
 from ..fetch import Body, FetchDenied, FetchFailed, FetchTimeout, stream
+from .adapters import tls
+from .exchange import PIECE_BYTES, Exchange, is_unsent
 
 T = TypeVar("T")
 
 MODULES = ("httpx", "httpx2")
-
-# A longer body is sent in pieces of this size, each of which has the whole write timeout.
-_PIECE_BYTES = 64 << 10
-# How the host reports a failure before which nothing was sent; see wit/operations.wit.
-_UNCONNECTED = "the request failed: no connection could be made"
 
 
 def install(modules: Iterable[str], is_guest: Callable[[], bool]) -> None:
@@ -30,11 +28,15 @@ def install(modules: Iterable[str], is_guest: Callable[[], bool]) -> None:
         replace(httpx.AsyncHTTPTransport, "__init__", partial(_init, AsyncExitStack))
         replace(httpx.AsyncHTTPTransport, "handle_async_request", _Sender(httpx).send)
         replace(httpx.HTTPTransport, "__init__", partial(_init, ExitStack))
-        replace(httpx.HTTPTransport, "handle_request", _refuse_blocking)
+        replace(httpx.HTTPTransport, "handle_request", _BlockingSender(httpx).send)
 
 
 def _init(pool: type, transport: Any, verify: object = True, **options: object) -> None:
-    if verify is not True or options.get("cert") or options.get("uds"):
+    if hasattr(verify, "verify_mode"):
+        tls.check_context(verify)
+    elif isinstance(verify, str):
+        tls.check_authorities(verify)
+    if not verify or options.get("cert") or options.get("uds"):
         raise ValueError("the host makes a guest's connections; remove verify, cert and uds")
     transport._has_proxy = options.get("proxy") is not None
     transport._retries = options.get("retries", 0)
@@ -42,11 +44,80 @@ def _init(pool: type, transport: Any, verify: object = True, **options: object) 
     transport._pool = pool()
 
 
-def _refuse_blocking(*_: object, **__: object) -> NoReturn:
-    raise RuntimeError(
-        "a guest cannot block on a request; await an async client, such as httpx.AsyncClient or "
-        "AsyncOpenAI, in a procedure or a route"
-    )
+def _headers(httpx: Any, transport: object, request: Any) -> dict[str, Any]:
+    if getattr(transport, "_has_proxy", False) and not httpx._utils.get_environment_proxies():
+        raise httpx.ProxyError("the host makes a guest's connections; remove the proxy")
+    headers = dict(request.headers)
+    # httpx passes extensions on to a redirect, which may lead to another origin.
+    first_url, secrets = request.extensions.get("vnode.secret", (request.url, {}))
+    if (first_url.scheme, first_url.netloc) == (request.url.scheme, request.url.netloc):
+        headers |= secrets
+    return headers
+
+
+@contextmanager
+def _errors(httpx: Any, limits: Any, phase: Callable[[], str | None]) -> Iterator[None]:
+    """Raises the errors that httpx documents."""
+    try:
+        yield
+    except TimeoutError:
+        failure = httpx.WriteTimeout if phase() == "write" else httpx.ReadTimeout
+        raise failure(f"no data within the timeout of {limits.get(phase())} s") from None
+    except FetchTimeout as error:
+        raise httpx.ReadTimeout(str(error)) from error
+    except FetchDenied:
+        # Only the operator can remedy this, so it must not pass for a fault of the network.
+        raise
+    except FetchFailed as error:
+        # Callers repeat any request after a ConnectError, so it must not have arrived.
+        raise (httpx.ConnectError if is_unsent(error) else httpx.ReadError)(str(error)) from error
+
+
+class _BlockingSender:
+    def __init__(self, httpx: Any) -> None:
+        self._httpx = httpx
+        self._stream = type("Stream", (_BlockingStream, httpx.SyncByteStream), {})
+
+    def send(self, transport: object, request: Any) -> Any:
+        headers = _headers(self._httpx, transport, request)
+        whole = request.read() if isinstance(request.stream, self._httpx.ByteStream) else None
+        for retry in range(0 if whole is None else getattr(transport, "_retries", 0)):
+            try:
+                return self._exchange(request, headers, whole)
+            except self._httpx.ConnectError:
+                _blocking.sleep(retry and 2**retry / 4)
+        return self._exchange(request, headers, whole)
+
+    def _exchange(self, request: Any, headers: dict[str, Any], whole: bytes | None) -> Any:
+        httpx, limits = self._httpx, request.extensions.get("timeout", {})
+        body = whole if whole is not None and len(whole) <= PIECE_BYTES else None
+        exchange = Exchange(request.method, str(request.url.copy_with(userinfo=b"")), headers, body)
+        try:
+            for chunk in request.stream if body is None else ():
+                with _errors(httpx, limits, lambda: "write"):
+                    exchange.write(chunk, limits.get("write"))
+            with _errors(httpx, limits, lambda: "read"):
+                status, pairs = exchange.head(limits.get("read"))
+        except Exception:
+            exchange.close()
+            raise
+        received = [(name.encode(), value.encode()) for name, value in pairs]
+        return httpx.Response(
+            status, headers=received, stream=self._stream(httpx, limits, exchange)
+        )
+
+
+class _BlockingStream:
+    def __init__(self, httpx: Any, limits: Any, exchange: Exchange) -> None:
+        self._httpx, self._limits, self._exchange = httpx, limits, exchange
+
+    def __iter__(self) -> Iterator[bytes]:
+        with _errors(self._httpx, self._limits, lambda: "read"):
+            while chunk := self._exchange.read(self._limits.get("read")):
+                yield chunk
+
+    def close(self) -> None:
+        self._exchange.close()
 
 
 class _Sender:
@@ -56,13 +127,7 @@ class _Sender:
 
     async def send(self, transport: object, request: Any) -> Any:
         httpx = self._httpx
-        if getattr(transport, "_has_proxy", False) and not httpx._utils.get_environment_proxies():
-            raise httpx.ProxyError("the host makes a guest's connections; remove the proxy")
-        headers = dict(request.headers)
-        # httpx passes extensions on to a redirect, which may lead to another origin.
-        first_url, secrets = request.extensions.get("vnode.secret", (request.url, {}))
-        if (first_url.scheme, first_url.netloc) == (request.url.scheme, request.url.netloc):
-            headers |= secrets
+        headers = _headers(httpx, transport, request)
         is_whole = isinstance(request.stream, httpx.ByteStream)
         whole = await request.aread() if is_whole else None
         # Some pieces of a stream are gone by the time that a connection fails.
@@ -76,7 +141,7 @@ class _Sender:
     async def _exchange(self, request: Any, headers: dict[str, Any], whole: bytes | None) -> Any:
         timer = _Timer(self._httpx, request)
         body: bytes | AsyncIterable[bytes]
-        if whole is not None and len(whole) <= _PIECE_BYTES:
+        if whole is not None and len(whole) <= PIECE_BYTES:
             body = whole
         else:
             body = timer.pace(request.stream)
@@ -90,7 +155,7 @@ class _Sender:
 
 
 class _Timer:
-    """Applies a request's timeouts to one wait, and raises the errors that httpx documents."""
+    """Applies a request's timeouts to one wait."""
 
     def __init__(self, httpx: Any, request: Any) -> None:
         self._httpx, self._limits = httpx, request.extensions.get("timeout", {})
@@ -103,21 +168,9 @@ class _Timer:
             # The fetch explains that only a procedure can make it.
             return await awaitable
         try:
-            async with asyncio.timeout(self._limits.get("read")) as self._timeout:
-                return await awaitable
-        except TimeoutError:
-            failure = httpx.WriteTimeout if self._phase == "write" else httpx.ReadTimeout
-            seconds = self._limits.get(self._phase)
-            raise failure(f"no data within the timeout of {seconds} s") from None
-        except FetchTimeout as error:
-            raise httpx.ReadTimeout(str(error)) from error
-        except FetchDenied:
-            # Only the operator can remedy this, so it must not pass for a fault of the network.
-            raise
-        except FetchFailed as error:
-            # Callers repeat any request after a ConnectError, so it must not have arrived.
-            is_unsent = error.message.startswith(_UNCONNECTED)
-            raise (httpx.ConnectError if is_unsent else httpx.ReadError)(str(error)) from error
+            with _errors(httpx, self._limits, lambda: self._phase):
+                async with asyncio.timeout(self._limits.get("read")) as self._timeout:
+                    return await awaitable
         finally:
             self._timeout = None
 
@@ -125,9 +178,9 @@ class _Timer:
         """Yields a request's body, and counts no time while the guest produces it."""
         self._begin(None)
         async for chunk in content:
-            for at in range(0, len(chunk), _PIECE_BYTES):
+            for at in range(0, len(chunk), PIECE_BYTES):
                 self._begin("write")
-                yield chunk[at : at + _PIECE_BYTES]
+                yield chunk[at : at + PIECE_BYTES]
             self._begin(None)
         self._begin("read")
 

@@ -10,7 +10,7 @@ from threading import Thread
 from traceback import walk_stack
 from typing import Any
 
-from .. import _runtime
+from .. import _ambient, _blocking, _runtime
 from .._platform import adapters, httpx, loop, missing, overlay
 from .._platform.adapters import scratch
 
@@ -22,6 +22,7 @@ _start = Thread.start
 
 def install() -> None:
     loop.install()
+    _ambient.sleep_in_procedure = _blocking.sleep
     overlay.install(_is_in_memory)
     adapters.install(_is_guest)
     scratch.top_level = _RealTopLevel(None)

@@ -69,7 +69,6 @@ USES: dict[str, Callable[[], object]] = {
     "socket": socket.socket,
     "thread": lambda: threading.Thread().start(),
     "write": lambda: Path("out.txt").write_text(""),
-    "blocking": lambda: httpx.get(config.get("url")),
 }
 
 

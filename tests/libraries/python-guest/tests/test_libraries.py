@@ -26,7 +26,6 @@ ANSWERS = {
     "/use/socket": "PermissionError",
     "/use/thread": "RuntimeError",
     "/use/write": "PermissionError",
-    "/use/blocking": "RuntimeError",
     "/httpx": ["a=b+c", "ab", "unpacked", "Bearer sesame", "nobody", "ReadTimeout", "NoneType"],
     "/api/quote": "7.90",
     "/openai/parse": [LINE, LINE],

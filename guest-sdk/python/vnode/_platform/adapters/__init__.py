@@ -14,6 +14,12 @@ from typing import Any
 # By module, the file and the function that adapt it.
 _ADAPTERS = {
     "anyio._backends._asyncio": ("threads", "adapt_anyio"),
+    "http.client": ("clients", "adapt_http_client"),
+    "httplib2": ("clients", "adapt_httplib2"),
+    "ssl": ("tls", "adapt_ssl"),
+    "stripe": ("clients", "adapt_stripe"),
+    "urllib3.connection": ("clients", "adapt_urllib3"),
+    "urllib3.util.wait": ("clients", "adapt_urllib3_wait"),
     "shutil": ("files", "adapt_shutil"),
     "tempfile": ("files", "adapt_tempfile"),
 }
