@@ -17,6 +17,8 @@ from . import _runtime
 from ._runtime import IDLE
 
 _real_time_ns, _real_sleep = time.time_ns, time.sleep
+sleep_in_procedure: Callable[[float], None] | None = None
+"""Set where a procedure can block."""
 
 
 class _CommandRandom(random.Random):
@@ -55,6 +57,12 @@ def _time() -> float:
 
 
 def _sleep(seconds: Any, /) -> None:
+    # Libraries that retry sleep for no time if they are told not to wait.
+    if seconds == 0:
+        return
+    if sleep_in_procedure and hasattr(_runtime.transaction, "procedure"):
+        sleep_in_procedure(seconds)
+        return
     if _runtime.transaction is not IDLE:
         raise RuntimeError(
             "a guest cannot sleep; use effects.set_timer, effects.wait or a workflow, "
@@ -75,6 +83,20 @@ def entropy(source: Callable[[int], bytes]) -> Iterator[None]:
         vars(os)["urandom"] = vars(random)["_urandom"] = source = before
 
 
+@contextmanager
+def seeded(generator: random.Random) -> Iterator[None]:
+    """Takes all of a block's random values from a generator, and none from the running call."""
+    outside, _runtime.transaction = _runtime.transaction, IDLE
+    state = random.getstate()
+    try:
+        random.setstate(generator.getstate())
+        with entropy(generator.randbytes):
+            yield
+    finally:
+        random.setstate(state)
+        _runtime.transaction = outside
+
+
 def isolate_imports() -> None:
     """Runs the top level of a module as at build time, if a call is the first to import it.
 
@@ -83,16 +105,8 @@ def isolate_imports() -> None:
     secret, execute = os.urandom(32), SourceFileLoader.exec_module
 
     def exec_module(self: SourceFileLoader, module: ModuleType) -> None:
-        generator = random.Random(int.from_bytes(secret + self.name.encode()))
-        outside, _runtime.transaction = _runtime.transaction, IDLE
-        state = random.getstate()
-        try:
-            random.setstate(generator.getstate())
-            with entropy(generator.randbytes):
-                execute(self, module)
-        finally:
-            random.setstate(state)
-            _runtime.transaction = outside
+        with seeded(random.Random(int.from_bytes(secret + self.name.encode()))):
+            execute(self, module)
 
     SourceFileLoader.exec_module = exec_module  # type: ignore[method-assign,assignment]
 

@@ -19,6 +19,7 @@ PACKAGE = "componentize-py==0.25.1"
 FEATURES = {"app", "fetch", "identity", "migration", "outbound", "table"}
 """The SDK's modules that need a world of world.wit. Older hosts lack those interfaces."""
 
+_SQLITE_USE = re.compile(rb"sqlite(\+pysqlite)?://|backends\.sqlite3")
 # These huge functions run only before the snapshot, or when the interpreter exits.
 _SPENT = {
     "__wasm_apply_data_relocs",
@@ -31,6 +32,8 @@ _SPENT = {
 def features_of(modules: Set[str]) -> set[str]:
     """The features of a guest that imports these modules."""
     features = {feature for feature in FEATURES if f"vnode.{feature}" in modules}
+    if modules & {"vnode.asgi", "vnode.wsgi"}:
+        features |= {"app", "fetch"}
     if "vnode.files" in modules:
         features.add("fetch")
     return features | {"identity", "outbound", "table"} if "app" in features else features
@@ -67,9 +70,14 @@ def componentize(project: Project, features: Set[str], modules: Set[str], output
         staged = packages.stage(project, Path(folder))
         print(f"compiling {project.name}", file=sys.stderr)
         imports_asyncio = any(one.partition(".")[0] == "asyncio" for one in modules)
-        has_loop = "app" in features and (staged.need_event_loop or imports_asyncio)
-        features = features | {"fetch"} if has_loop else features
+        needs_loop = staged.need_event_loop or imports_asyncio or "vnode.asgi" in modules
+        has_loop = "app" in features and needs_loop
         code = b"".join(text for path, text in project.sources.items() if path.endswith(".py"))
+        # SQLAlchemy and Django import the driver that a URL or a setting names.
+        modules = modules | {"sqlite3"} if _SQLITE_USE.search(code) else modules
+        may_block = staged.may_block or packages.BLOCKING_USE.search(code) or b"time.sleep(" in code
+        blocks = "app" in features and bool(may_block or "httpx" in staged.sizes)
+        features = features | {"fetch"} if has_loop or blocks else features
         plan = {
             "features": features,
             "absent": FEATURES - features,
@@ -77,7 +85,9 @@ def componentize(project: Project, features: Set[str], modules: Set[str], output
             "attributes": {name.decode() for name in re.findall(rb"\.(\w+)", code)},
             "packages": [*staged.sizes],
             "native": staged.missing,
+            "native_users": staged.native_users,
             "has_loop": has_loop,
+            "blocks": blocks,
         }
         Path(scratch, "plan.json").write_text(json.dumps(plan, default=sorted))
         # The component sees each of these folders under its number.
@@ -86,6 +96,10 @@ def componentize(project: Project, features: Set[str], modules: Set[str], output
         command = [*_command(project, features, scratch), "componentize", *paths, "component"]
         built = Path(scratch, "component.wasm")
         report = _run(project, [*command, "--output", built], Path(scratch, "report.json"))
+        if "is_too_large" in report:
+            sys.exit(packages.too_large(staged))
+        if "refused" in report:
+            sys.exit(packages.refusal(staged, report["refused"]))
         unused = partial(_unused_functions, has_sqlite=report["has_sqlite"])
         component = wasm.stub_functions(built.read_bytes(), unused)
     size, memory = output.write_bytes(component), wasm.memory_bytes(component)
@@ -99,7 +113,10 @@ def _run(project: Project, command: list[str | Path], report_file: Path) -> dict
     env = os.environ | {"VIRTUAL_ENV": str(project.venv.resolve()), "RUST_BACKTRACE": "0"}
     done = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
     report: dict[str, Any] = json.loads(report_file.read_bytes()) if report_file.exists() else {}
-    if done.returncode != 0:
+    # The compiler's engine copies at most 128 MiB out of an instance.
+    if "too much data is being copied" in done.stderr:
+        return {"is_too_large": True}
+    if done.returncode != 0 and "refused" not in report:
         sys.exit(f"error: cannot compile {project.name}: {report.get('error', done.stderr)}")
     return report
 
