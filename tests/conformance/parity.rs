@@ -13,7 +13,7 @@ use tests::socket::Socket;
 use tests::{Node, Starter, arg, eventually};
 
 use crate::guests::{foreign, rust};
-use crate::relay::relays;
+use crate::relay::{blocks, relays};
 use crate::{cache, walls};
 
 #[test]
@@ -23,7 +23,11 @@ fn rust_has_every_feature() {
 
 #[test]
 fn python_has_every_feature() {
-    foreign("python", "parity-python").inspect(|file| conforms(file, relays));
+    let more = |node: &Node| {
+        relays(node);
+        blocks(node);
+    };
+    foreign("python", "parity-python").inspect(|file| conforms(file, more));
 }
 
 #[test]

@@ -32,6 +32,26 @@ pub(crate) fn relays(node: &Node) {
     relay.endpoint.assert_idle();
 }
 
+/// A blocking call waits without holding up other requests, and repeats no earlier fetch.
+pub(crate) fn blocks(node: &Node) {
+    let (site, endpoint) = (Site::of(node), Listener::bind());
+    node.must(&["service", "set", "parity", "--allow-http", &endpoint.url]);
+    let relay = Relay { site, endpoint };
+    let waiting = ["first", "second"].map(|text| {
+        let client = relay.request("POST", "blocked", 0);
+        relay.endpoint.accept().0.answer("200 OK", "");
+        let (source, head) = relay.endpoint.accept();
+        assert!(head.starts_with("GET"), "{head}");
+        (client, source, text)
+    });
+    for (client, mut source, text) in waiting.into_iter().rev() {
+        source.answer("200 OK", text);
+        let response = client.until_closed();
+        assert!(response.ends_with(text), "{response}");
+    }
+    relay.endpoint.assert_idle();
+}
+
 impl Relay {
     /// Sends the head of a request.
     fn request(&self, method: &str, route: &str, length: usize) -> Peer {

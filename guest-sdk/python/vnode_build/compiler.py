@@ -78,6 +78,7 @@ def componentize(project: Project, features: Set[str], modules: Set[str], output
         may_block = staged.may_block or packages.BLOCKING_USE.search(code) or b"time.sleep(" in code
         blocks = "app" in features and bool(may_block or "httpx" in staged.sizes)
         features = features | {"fetch"} if has_loop or blocks else features
+        features = features | {"blocking"} if blocks else features
         plan = {
             "features": features,
             "absent": FEATURES - features,

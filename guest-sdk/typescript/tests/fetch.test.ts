@@ -180,3 +180,10 @@ test('effects and steps carry options, and get the headers of their responses', 
   assert.equal(node.call('GET', 'effect'), '200,text,[["link","next"]]');
   assert.equal(node.call('GET', 'step'), 'next');
 });
+
+test('a fetched header may have any text, and a fetch refuses `integrity`', () => {
+  const node = nodeWith({ headers: { name: '€' } });
+  const copied = async () => new Response(null, (await fetch(url)).clone()).headers.get('name');
+  assert.equal(node.run(copied), '€');
+  assert.throws(() => node.run(() => fetch(url, { integrity: 'sha256-a' })), /integrity/);
+});

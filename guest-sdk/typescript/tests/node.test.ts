@@ -79,6 +79,20 @@ test('a store that one request enters does not reach the next', () => {
   for (let i = 0; i < 2; i++) assert.deepEqual(node.request('GET', '/').json(), [null, 'entered']);
 });
 
+test('a timer that outlives its request keeps its store', () => {
+  const [storage, seen] = [new AsyncLocalStorage<string>(), new Set()];
+  const run = () => {
+    storage.run('kept', () => setTimeout(() => seen.add(storage.getStore()), 1000));
+    return new Response();
+  };
+  const routes = [route('a', { method: 'GET', path: '/', visibility: 'anonymous', run })];
+  const node = new TestNode(app({ name: 'late', routes }));
+  node.request('GET', '/');
+  node.advance(2000);
+  node.request('GET', '/');
+  assert.deepEqual([...seen], ['kept']);
+});
+
 /** The build's error shows what the engine has computed. */
 const showing = (imports: string, value: string) => `// @ts-nocheck
   import { app } from 'vnode-sdk';

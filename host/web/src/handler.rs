@@ -459,7 +459,10 @@ impl<'a> Handler<'a> {
         let (method, params) = match route.is_catch_all() {
             true => (
                 self.request.method.as_str(),
-                vec![("origin".to_owned(), self.own_origin())],
+                vec![
+                    ("origin".to_owned(), self.own_origin()),
+                    ("mount".to_owned(), site.mount.prefix().to_owned()),
+                ],
             ),
             false => (self.method(), params),
         };

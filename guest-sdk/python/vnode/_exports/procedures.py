@@ -15,6 +15,7 @@ from .. import _json, app
 from .._calls import CommandCall, HostCall, ProcedureRun
 from .._describe import describe, describe_private
 from .._failure import as_error
+from .._operations import Begun
 from .._resp import resp, resp_error
 from .._values import Error, Reply
 from ..web import Request, Response
@@ -23,6 +24,10 @@ from .request import SentRequest
 
 if "fetch" in FEATURES:
     from wit_world.imports import operations
+if "blocking" in FEATURES:
+    from wit_world.imports import blocking
+
+    from .. import _ambient, _blocking
 
 
 @dataclass
@@ -103,16 +108,26 @@ def _advance(id: int, run: ProcedureRun[Any], results: Sequence[bytes | str] = (
     if "fetch" in FEATURES:
         run.on_answer = partial(_answer, id)
     try:
-        if requested := run.advance(request, results):
+        advance = _blocking.advance if "blocking" in FEATURES else ProcedureRun.advance
+        if requested := advance(run, request, results):
             _waiting[id] = run
-            for one in requested.operations:
-                # This JSON is ASCII: the bindings would trap on a lone surrogate.
-                operations.begin(one.id, one.name, json.dumps(one.options), one.data)
+            _begin(requested.operations)
             return requested.calls
     except BaseException as exception:
         _answers.pop(id, None)
         return as_error(exception)
     return _answers.pop(id) if id in _answers else _last_step(run.task.result)
+
+
+def _begin(begun: list[Begun]) -> None:
+    for one in begun:
+        # This JSON is ASCII: the bindings would trap on a lone surrogate.
+        operations.begin(one.id, one.name, json.dumps(one.options), one.data)
+
+
+def _begin_and_wait(begun: list[Begun]) -> list[bytes] | None:
+    _begin(begun)
+    return blocking.wait()
 
 
 def _last_step(result: Callable[[], Any]) -> Step:
@@ -179,3 +194,7 @@ class Signatures(exports.Signatures):
         ]
         named = [(name, _json.dumps(schema)) for name, schema in definitions.items()]
         return wit_signatures.Description(signatures, named)
+
+
+if "blocking" in FEATURES:
+    _blocking.exchange, _ambient.sleep_in_procedure = _begin_and_wait, _blocking.sleep

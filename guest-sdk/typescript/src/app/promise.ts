@@ -61,7 +61,12 @@ interface Cell {
 }
 
 /** Lets `AsyncLocalStorage` carry a value from where a promise begins to wait to its job. */
-export const tracer: { onWait?: (cell: object) => void; react: (cell: never) => void } = { react };
+export const tracer: {
+  onWait?: (cell: object) => void;
+  react: (cell: never) => void;
+  /** The same for a callback that no promise leads to. */
+  bind?: (action: () => void) => () => void;
+} = { react };
 
 const CELL = Symbol('cell');
 

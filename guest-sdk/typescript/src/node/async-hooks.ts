@@ -1,5 +1,5 @@
-// `node:async_hooks`, without the hooks themselves. Timers and ticks wait for promises too, so
-// following promises covers them.
+// `node:async_hooks`, without the hooks themselves. Ticks wait for promises too, so following
+// promises covers them.
 
 import { tracer } from '../app/promise.ts';
 import { activeTask } from '../app/task.ts';
@@ -32,6 +32,8 @@ tracer.react = (cell: { [FRAME]?: Frame }) => {
   react(cell as never);
   frame = undefined;
 };
+
+tracer.bind = (action) => AsyncResource.bind(action);
 
 export class AsyncResource {
   readonly #frame = frame;

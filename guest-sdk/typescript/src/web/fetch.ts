@@ -53,11 +53,10 @@ async function exchange(request: Request, data: Uint8Array, body?: number): Prom
   const { headers: pairs, ...head } = toJson(fromBytes(result)) as Head;
   const hasBody = method !== 'HEAD' && allowsBody(head.status);
   if (!hasBody) abort(fetching);
-  const headers = new Headers(pairs);
+  const headers = Headers.received(pairs);
   const content = hasBody ? decoded(streamOf({ ...fetching, signal }), headers) : null;
-  const response = new Response(content, { headers });
   const statusText = REASONS.get(head.status) ?? '';
-  return Object.assign(response, head, { type: 'basic', statusText });
+  return Response.received(content, headers, { ...head, statusText });
 }
 
 function fromDataUrl(url: string): Response {
@@ -65,8 +64,8 @@ function fromDataUrl(url: string): Response {
   if (encoded === undefined) throw new TypeError('a data URL needs a comma before its content');
   const content = encoded.replace(/(%[\da-f]{2})+/gi, unescape);
   const headers = { 'content-type': (type || ';charset=US-ASCII').replace(/^;/, 'text/plain;') };
-  const response = new Response(toBytes(base64 ? atob(content) : content), { headers });
-  return Object.assign(response, { url, type: 'basic', statusText: 'OK' });
+  const body = toBytes(base64 ? atob(content) : content);
+  return Response.received(body, headers, { url, statusText: 'OK' });
 }
 
 export function fetch(input: string | Request, init?: RequestInit): Promise<Response> {
@@ -75,6 +74,7 @@ export function fetch(input: string | Request, init?: RequestInit): Promise<Resp
   return new Promise((resolve) => {
     const request = new Request(input, init);
     request.signal.throwIfAborted();
+    if (request.integrity) throw new TypeError('a guest cannot check `integrity`');
     if (request.url.startsWith('data:')) return resolve(fromDataUrl(request.url));
     const content = Body.take(request) ?? NO_BYTES;
     if (content instanceof Uint8Array) resolve(exchange(request, content));

@@ -1,14 +1,12 @@
 // The standard `Headers`. The package headers-polyfill would drop invalid values without an error.
 
-import { isObject, needArguments, toDomString } from './idl.ts';
+import { isObject, needArguments, toByteString, toDomString } from './idl.ts';
 
 export type HeadersInit = Iterable<Iterable<string>> | Record<string, string>;
 
 type Pair = [name: string, value: string];
 
 export const TOKEN = /^[\w!#$%&'*+.^`|~-]+$/;
-
-const NOT_IN_VALUE = /[\0\n\r\p{Surrogate}]/u;
 
 function checkedName(given: unknown): string {
   const name = toDomString(given);
@@ -17,8 +15,9 @@ function checkedName(given: unknown): string {
 }
 
 function checkedValue(name: string, value: unknown): string {
-  const trimmed = /[^\t\n\r ](.*[^\t\n\r ])?/s.exec(toDomString(value))?.[0] ?? '';
-  if (!NOT_IN_VALUE.test(trimmed)) return trimmed;
+  const text = toByteString(value, `the header ${name}`);
+  const trimmed = /[^\t\n\r ](.*[^\t\n\r ])?/s.exec(text)?.[0] ?? '';
+  if (!/[\0\n\r]/.test(trimmed)) return trimmed;
   throw new TypeError(`the header ${name} has a line break or another invalid character`);
 }
 

@@ -94,7 +94,6 @@ function settingsOf(base: Settings, init: RequestInit): Settings {
   if (method !== undefined) settings.method = checkedMethod(method);
   if (integrity !== undefined) settings.integrity = toDomString(integrity);
   if (keepalive !== undefined) settings.keepalive = Boolean(keepalive);
-  if (settings.integrity) throw new TypeError('a guest cannot check `integrity`');
   if (settings.cache === 'only-if-cached' && settings.mode !== 'same-origin') {
     throw new TypeError("the cache mode 'only-if-cached' needs the mode 'same-origin'");
   }

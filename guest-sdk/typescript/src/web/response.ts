@@ -11,16 +11,20 @@ interface ResponseInit {
   headers?: HeadersInit;
 }
 
+interface Head {
+  status: number;
+  statusText: string;
+  type: string;
+  url: string;
+  redirected: boolean;
+}
+
 export const allowsBody = (status: number) => ![204, 205, 304].includes(status);
 
 const toStatus = (value: number) => value & 0xffff;
 
 export class Response extends Body {
-  readonly status: number;
-  readonly statusText: string;
-  readonly type: string = 'default';
-  readonly url: string = '';
-  readonly redirected: boolean = false;
+  readonly #head: Head;
 
   constructor(body: BodyInit = null, init?: ResponseInit | null) {
     const { status: given = 200, statusText: reason = '', headers: pairs } = toDictionary(init);
@@ -36,8 +40,14 @@ export class Response extends Body {
       throw new TypeError(`a response with the status ${status} cannot have a body`);
     }
     super(body, headers);
-    this.status = status;
-    this.statusText = statusText;
+    this.#head = { status, statusText, type: 'default', url: '', redirected: false };
+  }
+
+  /** The result of a fetch. */
+  static received(body: BodyInit, headers: HeadersInit, head: Partial<Head>): Response {
+    const response = new Response(body, { headers });
+    Object.assign(response.#head, head, { type: 'basic' });
+    return response;
   }
 
   static json(value: unknown, init?: ResponseInit): Response {
@@ -60,7 +70,8 @@ export class Response extends Body {
   }
 
   static error(): Response {
-    const response = Object.assign(new Response(), { status: 0, type: 'error' });
+    const response = new Response();
+    Object.assign(response.#head, { status: 0, type: 'error' });
     Headers.freeze(response.headers);
     return response;
   }
@@ -69,12 +80,33 @@ export class Response extends Body {
     return 'Response';
   }
 
+  get status(): number {
+    return this.#head.status;
+  }
+
+  get statusText(): string {
+    return this.#head.statusText;
+  }
+
+  get type(): string {
+    return this.#head.type;
+  }
+
+  get url(): string {
+    return this.#head.url;
+  }
+
+  get redirected(): boolean {
+    return this.#head.redirected;
+  }
+
   get ok(): boolean {
     return this.status >= 200 && this.status < 300;
   }
 
   clone(): Response {
-    const copy = Object.assign(new Response(null, { headers: this.headers }), this);
+    const copy = new Response(null, { headers: this.headers });
+    Object.assign(copy.#head, this.#head);
     Headers.freeze(copy.headers, this.headers);
     Body.copy(this, copy);
     return copy;

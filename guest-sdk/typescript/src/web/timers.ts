@@ -2,6 +2,7 @@
 
 import { isInBackground, setAlarm, setInitialAlarm, type Alarm } from '../app/background.ts';
 import type { OwnTimer } from '../app/procedure-run.ts';
+import { tracer } from '../app/promise.ts';
 import { activeTask } from '../app/task.ts';
 import { fromBytes } from '../binary.ts';
 import { NO_TRANSACTION, running } from '../host.ts';
@@ -37,6 +38,7 @@ export class Timeout implements OwnTimer {
     ms: number,
     private readonly options: Options = {},
   ) {
+    if (tracer.bind) this.action = tracer.bind(action);
     this.ms = ms > 0 ? Math.min(Math.ceil(ms), 2 ** 31 - 1) : 0;
     this.refresh();
   }

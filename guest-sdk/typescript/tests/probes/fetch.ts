@@ -41,6 +41,7 @@ const requestInit = (dice: Dice) =>
     referrer: ['', url, 'about:client'],
     referrerPolicy: ['', 'origin', 'unsafe-url', 'none'],
     keepalive: [true, 0, 'a'],
+    integrity: ['', 'sha256-a'],
   });
 
 export const fetchProbes: Probes = {
@@ -49,7 +50,7 @@ export const fetchProbes: Probes = {
       null, 1, 'ab', ['ab'], [['a']], [['a', 'b', 'c']], [new Set('ab')], new Map([['a', 1]]),
       { a: undefined, B: null }, { a: ['b', 'c'] }, { a: Symbol() }, { [Symbol()]: 'a' },
       { 'é': 'a' }, { a: 'é' }, { a: 'b\0' }, { a: '\r\n b\t' }, { '': 'a' },
-      new Headers({ a: '' }),
+      new Headers({ a: '' }), { a: '€' },
     ];
     const headers = new Headers({ a: '1' });
     const method = dice.pick('append', 'set', 'get', 'has', 'delete', 'forEach');
@@ -111,6 +112,7 @@ export const fetchProbes: Probes = {
       () => Response.error(),
     ];
     const response = makers[dice.pick(0, 0, 1, 2, 3)]!().clone();
+    Reflect.set(response, dice.pick('status', 'statusText', 'type'), 'changed');
     const { status, statusText, ok, type, headers } = response;
     const changed = await attempt(() => headers.set('a', 'b'));
     return [status, statusText, ok, type, changed, [...headers], await response.text()];

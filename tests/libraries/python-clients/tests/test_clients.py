@@ -105,7 +105,6 @@ def test_secrets_and_tls_are_the_hosts(name: str, result: str) -> None:
     assert in_kit(name, "https://a.test") == result
 
 
-@pytest.mark.xfail(strict=True, reason="a node cannot block yet", raises=AssertionError)
 def test_a_node_gives_the_results_of_cpython(url: str) -> None:
     options = ("libraries-python-clients.wasm", "clients", "--allow-http", url)
     with python_nodes.deployed(*options) as site, httpx.Client(trust_env=False) as client:

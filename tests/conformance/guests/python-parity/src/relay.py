@@ -3,6 +3,7 @@
 import asyncio
 import os
 import time
+import urllib.request
 from datetime import timedelta
 
 from vnode.app import App, race
@@ -94,10 +95,18 @@ async def timed(request: Request) -> Response:
     return Response.plain(str(round(time.time() * 1000)))
 
 
+async def blocked(request: Request) -> Response:
+    """Waits in synchronous code, for which the host moves it to a thread of its own."""
+    await fetch("POST", target(request))
+    time.sleep(0.001)
+    with urllib.request.urlopen(target(request)) as answer:
+        return Response.plain(answer.read().decode())
+
+
 def add_to(service: App) -> None:
     service.post("/relay/whole", anonymous=True)(whole)
     service.put("/relay/upload", anonymous=True, upload=4 << 20)(upload)
-    for handler in (charged, timed):
+    for handler in (charged, timed, blocked):
         service.post(f"/relay/{handler.__name__}", anonymous=True)(handler)
     for handler in (piped, upper, raced, hurried):
         service.get(f"/relay/{handler.__name__}", anonymous=True)(handler)
