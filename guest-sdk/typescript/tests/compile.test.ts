@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import * as z from 'zod';
 
 import { compile } from '../src/app/compile.ts';
-import { check, parsers, type Schema } from '../src/app/schema.ts';
+import { check, parsers, REJECTED, type Schema } from '../src/app/schema.ts';
 
 const SCHEMAS: (() => Schema)[] = [
   () => z.int().min(1),
@@ -38,6 +38,17 @@ test('a compiled schema gives the same values and errors', () => {
     for (const json of VALUES) {
       assert.deepEqual(outcome(compiled, json), outcome(plain, json), `${String(make)} ${json}`);
     }
+  }
+});
+
+test('a compiled number has the same limits, and checks a small integer without a call', () => {
+  const numbers = [0, -0, -1.5, 2 ** 31, 2 ** 53 - 1, 2 ** 53, NaN, Infinity, -Infinity];
+  for (const field of [z.int(), z.number()]) {
+    const schema = z.object({ field });
+    compile(schema);
+    const isAccepted = (field: number) => parsers.get(schema)!({ field }) !== REJECTED;
+    assert.deepEqual(numbers.map(isAccepted), numbers.map((one) => field.safeParse(one).success));
+    assert.doesNotMatch(String(parsers.get(schema)), /isFinite|^if \(!Number/m);
   }
 });
 

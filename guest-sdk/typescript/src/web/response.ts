@@ -64,9 +64,8 @@ export class Response extends Body {
     if (![301, 302, 303, 307, 308].includes(toStatus(status))) {
       throw new RangeError(`${status} is not the status of a redirect`);
     }
-    const response = new Response(null, { status, headers: { location } });
-    Headers.freeze(response.headers);
-    return response;
+    // The standard freezes these headers, but released guests may add a cookie.
+    return new Response(null, { status, headers: { location } });
   }
 
   static error(): Response {

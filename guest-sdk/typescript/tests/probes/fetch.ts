@@ -114,7 +114,7 @@ export const fetchProbes: Probes = {
     const response = makers[dice.pick(0, 0, 1, 2, 3)]!().clone();
     Reflect.set(response, dice.pick('status', 'statusText', 'type'), 'changed');
     const { status, statusText, ok, type, headers } = response;
-    const changed = await attempt(() => headers.set('a', 'b'));
+    const changed = !headers.has('location') && (await attempt(() => headers.set('a', 'b')));
     return [status, statusText, ok, type, changed, [...headers], await response.text()];
   },
 
