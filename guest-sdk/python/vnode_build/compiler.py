@@ -41,7 +41,7 @@ def features_of(modules: Set[str]) -> set[str]:
 
 def write_bindings(project: Project, folder: Path) -> None:
     with TemporaryDirectory() as scratch:
-        command = _command(project, FEATURES | {"source"}, scratch)
+        command = _command(project, FEATURES | {"blocking", "source"}, scratch)
         run([*command, "bindings", folder], "cannot generate the bindings")
 
 

@@ -6,6 +6,7 @@ mod profile;
 
 use std::cell::{LazyCell, OnceCell};
 use std::path::{Path, PathBuf};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use tests::resp::Reply;
@@ -123,6 +124,8 @@ struct Counted<'a> {
     started: Instant,
     dumps: tempfile::TempDir,
     idle: OnceCell<[f64; 2]>,
+    /// The address of the web listener, if the rows use that.
+    web: Option<SocketAddr>,
 }
 
 impl<'a> Counted<'a> {
@@ -134,8 +137,10 @@ impl<'a> Counted<'a> {
     }
 
     fn of_forum(bench: &'a Bench) -> Counted<'a> {
-        let counted = Counted::start(bench, 1, &["forum-typescript"], NO_CACHE);
-        FORUM.fill(&Site::of(&counted.nodes[0]));
+        let mut counted = Counted::start(bench, 1, &["forum-typescript"], NO_CACHE);
+        let site = Site::of(&counted.nodes[0]);
+        FORUM.fill(&site);
+        counted.web = Some(site.address());
         counted.control("instrumentation on");
         counted
     }
@@ -176,6 +181,7 @@ impl<'a> Counted<'a> {
             started: Instant::now(),
             dumps,
             idle: OnceCell::new(),
+            web: None,
         }
     }
 
@@ -349,7 +355,10 @@ impl<'a> Counted<'a> {
     /// The number of TCP data segments that the first node has sent on its open client connections.
     fn segments_to_clients(&self) -> f64 {
         let [resp, http] = [self.nodes[0].resp, self.nodes[0].http];
-        let filter = format!("src {resp} or src {http}");
+        let mut filter = format!("src {resp} or src {http}");
+        if let Some(web) = self.web {
+            filter += &format!(" or src {web}");
+        }
         let sockets = output(program("ss", "Debian's iproute2").args([
             "-tinH",
             "state",
