@@ -6,7 +6,8 @@ import { Batch, type Result } from '../src/app/batch.ts';
 test('the text of a batch has its calls, whatever their keys and arguments are', () => {
   const odd = ['', '","', '\\', "$& $' $$", '\x00\xff'];
   const batch = new Batch('READ', odd, odd, () => {});
-  assert.deepEqual(JSON.parse(`[${batch.toText()}]`), odd.map((key) => [null, 'READ', key, ...odd]));
+  const calls = odd.map((key) => [null, 'READ', key, ...odd]);
+  assert.deepEqual(JSON.parse(`[${batch.toText()}]`), calls);
 });
 
 test('results that arrive one by one keep the order of their calls', () => {

@@ -5,8 +5,8 @@ mod baseline;
 mod profile;
 
 use std::cell::{LazyCell, OnceCell};
-use std::path::{Path, PathBuf};
 use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use tests::resp::Reply;

@@ -4,7 +4,8 @@ import { createHash } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 
 import { callsOf } from '../app/batch.ts';
-import { nameOf, ProcedureRun, type HostCall, type Round, type Waiting } from '../app/procedure-run.ts';
+import { nameOf, ProcedureRun } from '../app/procedure-run.ts';
+import type { HostCall, Round, Waiting } from '../app/procedure-run.ts';
 import { fromError } from '../app/results.ts';
 import { withoutRows, type Outcome, type Surroundings } from '../app/task.ts';
 import { fromText, type Binary } from '../binary.ts';
