@@ -28,7 +28,8 @@ function compileCheaply(schema: $ZodType): (input: unknown) => unknown {
   const { Function } = globalThis;
   const cheaper = (code: string) => CHEAPER.reduce((all, one) => all.replace(...one), code);
   globalThis.Function = new Proxy(Function, {
-    construct: (_, args: string[]) => new Function(...args.slice(0, -1), cheaper(args.at(-1)!)),
+    construct: (target, args: string[]) =>
+      Reflect.construct(target, [...args.slice(0, -1), cheaper(args.at(-1)!)]),
   });
   try {
     return compileFn(schema);
