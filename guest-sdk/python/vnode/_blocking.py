@@ -24,7 +24,7 @@ exchange: Callable[[list[Begun]], list[bytes] | None] | None = None
 _SECONDS_MAX = 7200
 
 
-class _Abandoned(BaseException):
+class Abandoned(BaseException):
     """Unwinds a procedure that the host will replay in an instance of its own."""
 
 
@@ -106,7 +106,7 @@ def _collect(run: ProcedureRun[Any], state: _State) -> None:
     """Waits until anything that is open has ended."""
     assert exchange is not None
     if state.is_abandoned:
-        raise _Abandoned
+        raise Abandoned
     begun = run.operations.take_new()
     if state.reminder in begun:
         del begun[state.reminder]
@@ -116,7 +116,7 @@ def _collect(run: ProcedureRun[Any], state: _State) -> None:
         state.is_abandoned = True
         # The handlers on the way out would report a failure, but there is none.
         _runtime.write_log = lambda level, line: None
-        raise _Abandoned
+        raise Abandoned
     slots, run._open = [*run._open, *begun], []
     for slot, result in zip(slots, results, strict=True):
         if not result:

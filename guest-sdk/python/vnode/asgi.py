@@ -62,17 +62,25 @@ async def _see_through(
     await asyncio.wait([running, connection.completed], return_when=asyncio.FIRST_COMPLETED)
     if not connection.completed.done():
         if connection.is_over.is_set():
-            # Frameworks end with an error of their own when the client has left.
-            running.exception()
-            return Response()
+            # Frameworks end with an error of their own here. The client may still be listening, if
+            # its upload has stalled or the node is stopping, and must not see a success.
+            raise Aborted("the request was aborted before its response") from running.exception()
         running.result()
         raise RuntimeError("the application has ended without completing its response")
     for _ in range(_TURNS_TO_END):
         if not running.done():
             await asyncio.sleep(0)
-    response = Response()
-    with suppress(Aborted):
+    try:
         response = await exchange.outgoing.finish(at_once=not running.done())
+    except Aborted:
+        await _finish(running)
+        raise
+    await _finish(running)
+    return response
+
+
+async def _finish(running: asyncio.Future[None]) -> None:
+    """Lets an application that has completed its response run its background tasks."""
     try:
         await running
     except Error as error:
@@ -80,7 +88,6 @@ async def _see_through(
     except Exception as error:
         # Frameworks raise an error again after their page for it, so that the server logs it.
         as_error(error)
-    return response
 
 
 def _scope(exchange: Exchange, state: dict[str, Any]) -> dict[str, Any]:

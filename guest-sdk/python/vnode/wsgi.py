@@ -18,7 +18,6 @@ from urllib.parse import unquote
 from ._mount.outgoing import PIECE_BYTES, Outgoing
 from ._mount.route import Exchange, MountOptions, declare
 from .app import App
-from .fetch import Aborted
 from .web import Response
 
 __all__ = ["MountOptions", "mount"]
@@ -54,11 +53,6 @@ async def _serve(application: _Application, exchange: Exchange) -> Response:
                 if chunk:
                     await outgoing.write(chunk)
         return await outgoing.finish()
-    except Aborted:
-        if not outgoing.has_begun:
-            raise
-        # The client has left.
-        return Response()
     finally:
         if hasattr(result, "close"):
             run(result.close)

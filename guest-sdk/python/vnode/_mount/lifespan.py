@@ -67,8 +67,24 @@ class Lifespan:
         """A request's copy of the state. If the startup fails, the next request tries again."""
         if self._state is None:
             generator = random.Random(self._seed)
-            with outside_procedure(), overlay.loading(), _ambient.seeded(generator):
+            drawn: list[int] = []
+
+            def entropy(size: int) -> bytes:
+                drawn.append(size)
+                return generator.randbytes(size)
+
+            with (
+                outside_procedure(),
+                overlay.loading(),
+                _ambient.seeded(generator),
+                _ambient.entropy(entropy),
+            ):
                 self._state = self._start()
+            if drawn:
+                log.warn(
+                    f"the startup of {self._name} has drawn random bytes, which the build has "
+                    "fixed; they are no secret, so make keys in a handler and store them"
+                )
         return dict(self._state)
 
     def _start(self) -> dict[str, Any]:

@@ -34,7 +34,9 @@ def install(modules: Iterable[str], is_guest: Callable[[], bool]) -> None:
 def _init(pool: type, transport: Any, verify: object = True, **options: object) -> None:
     if hasattr(verify, "verify_mode"):
         tls.check_context(verify)
-    elif isinstance(verify, str):
+        # Its owner may change it later.
+        transport._context = verify
+    elif verify and verify is not True:
         tls.check_authorities(verify)
     if not verify or options.get("cert") or options.get("uds"):
         raise ValueError("the host makes a guest's connections; remove verify, cert and uds")
@@ -47,6 +49,8 @@ def _init(pool: type, transport: Any, verify: object = True, **options: object) 
 def _headers(httpx: Any, transport: object, request: Any) -> dict[str, Any]:
     if getattr(transport, "_has_proxy", False) and not httpx._utils.get_environment_proxies():
         raise httpx.ProxyError("the host makes a guest's connections; remove the proxy")
+    if context := getattr(transport, "_context", None):
+        tls.check_context(context)
     headers = dict(request.headers)
     # httpx passes extensions on to a redirect, which may lead to another origin.
     first_url, secrets = request.extensions.get("vnode.secret", (request.url, {}))

@@ -11,6 +11,7 @@ from http import HTTPStatus
 from typing import Any
 from urllib.parse import urlsplit
 
+from .._blocking import Abandoned
 from .._runtime import Secret
 from ..fetch import FetchDenied, FetchFailed, FetchTimeout, _SecretHeader
 from .exchange import PIECE_BYTES, Exchange, is_unsent
@@ -35,6 +36,7 @@ class Socket:
         # The bytes that the body, or its current chunk, still lacks.
         self._left, self._is_chunked = 0, False
         self._outcome: bytes | OSError | None = None
+        self.on_abandon = self.close
 
     def settimeout(self, timeout: object) -> None:
         self._timeout = timeout if isinstance(timeout, int | float) else None
@@ -43,6 +45,14 @@ class Socket:
         return self._timeout
 
     def sendall(self, data: Any) -> None:
+        try:
+            self._send(data)
+        except Abandoned:
+            # A connection in a global variable would refuse the instance's later requests.
+            self.on_abandon()
+            raise
+
+    def _send(self, data: Any) -> None:
         if self._outcome is not None:
             return
         self._pending += data

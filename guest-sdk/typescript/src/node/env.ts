@@ -9,7 +9,7 @@ import { NO_TRANSACTION, running } from '../host.ts';
 import * as log from '../log.ts';
 
 /** These only change what packages log. */
-const DIAGNOSTIC = /DEBUG|COLOR|^NODE_|^TERM$|^CI$/;
+const DIAGNOSTIC = /^((\w+_)?DEBUG|DEBUG_(COLORS|DEPTH)|(NO|FORCE)_COLOR|(COLOR)?TERM|CI)$/;
 
 /** What the guest has assigned or deleted. The bundler replaces `process.env.NODE_ENV`. */
 const assigned = new Map<string, string | undefined>([['NODE_ENV', process.env.NODE_ENV]]);

@@ -134,11 +134,13 @@ impl Request {
     }
 }
 
-/// Leaves out the query, and the segments with a digit, which may be ids.
+/// Leaves out whatever may be an id. Only a `POST` keeps the rest of its path, because a replay may
+/// have to add one to get an access token.
 fn endpoint(method: &str, url: &str) -> Target {
     let mut segments = url.split('?').next().unwrap_or_default().split('/');
     let origin = segments.by_ref().take(3).collect();
-    let names = segments.filter(|one| !one.contains(|c: char| c.is_ascii_digit()));
+    let is_name = |one: &&str| one.len() < 16 && !one.contains(|c: char| c.is_ascii_digit());
+    let names = segments.filter(is_name).filter(|_| method == "POST");
     Target::Endpoint(origin, Vec::from_iter(names.chain([method])).join("/"))
 }
 

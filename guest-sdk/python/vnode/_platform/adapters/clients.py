@@ -68,6 +68,9 @@ def _check_urllib3(module: Any, connection: Any) -> None:
         tls.refuse("a client certificate")
     if connection.assert_fingerprint or connection.assert_hostname not in (None, connection.host):
         tls.refuse("another name or a fingerprint for the certificate")
+    if connection.server_hostname not in (None, connection.host):
+        tls.refuse("another name for the certificate")
+    tls.check_version(getattr(connection, "ssl_minimum_version", None))
     if not module.resolve_cert_reqs(connection.cert_reqs):
         tls.refuse("verify=False")
     if connection.ssl_context is not None:
@@ -91,6 +94,7 @@ def _connect(scheme: str, connection: Any, unconnected: Any = None) -> None:
     origin = f"{scheme}://{host}" + f":{port}" * (port != (443 if scheme == "https" else 80))
     secrets = vars(connection).setdefault("_vnode_secrets", {})
     connection.sock = Socket(origin, connection.timeout, secrets, unconnected)
+    connection.sock.on_abandon = connection.close
 
 
 def _put_header(original: Any, connection: Any, name: Any, *values: Any) -> None:

@@ -8,6 +8,8 @@ from ... import _runtime
 
 # A file with this many certificates is a list of the public authorities, which the host has too.
 _PUBLIC_CERTIFICATES_MIN = 50
+# The values of `ssl.TLSVersion.TLSv1_2` and `ssl.VERIFY_CRL_CHECK_LEAF`.
+_TLS_1_2, _CHECKS_REVOCATION = 0x303, 0x4
 
 
 def adapt_ssl(ssl: Any) -> None:
@@ -34,8 +36,16 @@ def refuse(what: str) -> None:
 def check_context(context: Any) -> None:
     if not context.verify_mode:
         refuse("a setting that skips the check of certificates")
+    check_version(context.minimum_version)
+    if context.verify_flags & _CHECKS_REVOCATION:
+        refuse("a list of revoked certificates")
     for check in vars(context).get("_vnode_checks", ()):
         check()
+
+
+def check_version(minimum: int | None) -> None:
+    if minimum is not None and minimum > _TLS_1_2:
+        refuse("a minimum above TLS 1.2")
 
 
 def check_authorities(cafile: Any = None, capath: Any = None, cadata: Any = None) -> None:

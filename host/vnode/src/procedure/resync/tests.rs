@@ -241,7 +241,8 @@ fn a_replay_that_changes_a_write_fails() {
         ("ATOMIC 1 PUT a", "ATOMIC 1 PUT b"),
         ("JOB.START a", "JOB.START b"),
         ("1 fetch POST /pay?n=1", "1 fetch POST /pay?n=2"),
-        ("1 fetch PUT /items/1", "1 fetch PUT /items/2"),
+        ("1 fetch PUT /items/a", "1 fetch PUT /items/b"),
+        ("1 fetch POST /items/1/buy", "1 fetch POST /items/2/buy"),
         ("1 fetch POST /token Basic a", "1 fetch POST /token Basic b"),
         ("1 read 0", "1 read 0 all"),
     ] {
