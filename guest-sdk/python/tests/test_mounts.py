@@ -3,11 +3,12 @@
 import asyncio
 import json
 import random
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from itertools import repeat
 from typing import Any
+from unittest.mock import Mock
 from wsgiref.validate import validator
 
 import pytest
@@ -15,6 +16,7 @@ import pytest
 from vnode import Key, asgi, config, store, wsgi
 from vnode._mount.route import Exchange
 from vnode.app import App, call
+from vnode.fetch import Aborted
 from vnode.testing import BrokenResponse, TestNode
 from vnode.web import Request
 from vnode_build.compiler import features_of
@@ -135,6 +137,26 @@ def test_asgi_learns_that_the_client_has_left() -> None:
     node = mounted(asgi, application)
     assert node.request("GET", "/", disconnect_after=3).text == "abc"
     assert (node.rows(), node.logs) == ({b"last": b"http.disconnect"}, [])
+
+
+def test_a_request_that_is_aborted_before_its_response_is_no_success() -> None:
+    async def broken() -> AsyncIterator[bytes]:
+        yield b"half"
+        raise Aborted("the request's body is incomplete")
+
+    async def application(scope: Any, receive: Any, send: Any) -> None:
+        while (await receive())["type"] != "http.disconnect":
+            pass
+
+    async def serve() -> None:
+        connection = asgi._Connection(exchange := Mock(upload=broken()))
+        running = asyncio.ensure_future(application({}, connection.receive, connection.send))
+        await asgi._see_through(running, connection, exchange)
+
+    service = App("aborted", version="1")
+    service.procedure(serve)
+    with pytest.raises(Aborted):
+        TestNode(service).call("SERVE")
 
 
 def test_asgi_may_stop_listening_for_a_disconnection() -> None:
