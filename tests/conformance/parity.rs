@@ -35,6 +35,9 @@ fn typescript_has_every_feature() {
     let more = |node: &Node| {
         relays(node);
         mounts(&Site::of(node));
+        let reruns = ["[1]", "[3]"];
+        let rerun = |_| Site::of(node).send("POST /relay/rerun", "").text;
+        assert_eq!(reruns.map(rerun), reruns);
     };
     foreign("typescript", "parity-typescript").inspect(|file| conforms(file, more));
 }

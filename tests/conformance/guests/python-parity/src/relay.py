@@ -84,7 +84,8 @@ async def hurried(request: Request) -> Response:
 async def charged(request: Request) -> Response:
     """Traps in an instance that had a token, and so is replayed in one that has none."""
     had_token = bool(token)
-    answer = await fetch("POST", target(request), headers={"token": await token_for(request)})
+    headers = {"authorization": f"Bearer {await token_for(request)}"}
+    answer = await fetch("POST", target(request), headers=headers)
     if had_token:
         os.abort()
     return Response.plain(f"{answer.text}.")

@@ -1,7 +1,7 @@
 // tests/guests/parity in TypeScript. It must give the same replies, store the same bytes and take
 // the same steps.
 
-import { app, CommandError, config, entity, event, identity, migration } from 'vnode-sdk';
+import { app, atomic, CommandError, config, entity, event, identity, migration } from 'vnode-sdk';
 import { outbound, procedure, Response, route, step, store, table, workflow } from 'vnode-sdk';
 import * as z from 'zod';
 
@@ -104,6 +104,20 @@ export const Stock = entity('stock:', {
       order.start(id, { item: self.id, url }).send();
     },
   }),
+});
+
+let runs = 0;
+
+/** A first transaction runs twice. Only its first run sets a timer, as a library's cache may. */
+const rerun = route('relay.rerun', {
+  method: 'POST',
+  path: '/relay/rerun',
+  visibility: 'anonymous',
+  async run() {
+    if (runs++ === 0) setTimeout(() => {}, 60_000).unref();
+    const left = await Stock('rerun').left();
+    return Response.json(await atomic([Stock('rerun').adjust({ change: left + 1 })]));
+  },
 });
 
 export const Note = entity('note:', {
@@ -331,7 +345,7 @@ export default app({
   entities: [Shelf, Stock, Note, Probe, Lab, Wall],
   procedures: [stocks, login, whoami, isDone, proceed, outcome, measure],
   workflows: [order, gamble, evolve, drift, fragile, tally, agent, flow, brief],
-  routes: [shelve, restock, echo, hook, ...relayRoutes, ...mountedRoutes, ...wallRoutes],
+  routes: [shelve, restock, echo, hook, rerun, ...relayRoutes, ...mountedRoutes, ...wallRoutes],
   files: { '/index.html': '<h1>Parity</h1>' },
   statuses: { SOLDOUT: 409 },
   migration: notes,

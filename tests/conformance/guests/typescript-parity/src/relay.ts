@@ -96,7 +96,8 @@ const charged = route('relay.charged', {
   visibility: 'anonymous',
   async run(request) {
     const hadToken = token !== undefined;
-    const answer = await forward(request, { headers: { token: await tokenFor(request) } });
+    const headers = { authorization: `Bearer ${await tokenFor(request)}` };
+    const answer = await forward(request, { headers });
     const text = await answer.text();
     if (hadToken) trap();
     return SdkResponse.text(`${text}.`);
