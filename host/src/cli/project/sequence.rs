@@ -9,6 +9,7 @@ use vnode_api::rollout::{Release, Rollout, RolloutState, Writes};
 use vnode_api::routes;
 use vnode_api::text::count;
 use vnode_protocol::app::sections;
+use vnode_ring::map::project::MailServer;
 use vnode_wasm::tables::DeployNotes;
 
 use super::file::Project;
@@ -176,7 +177,7 @@ impl Deploy<'_> {
         let mut changes = report.deploy.settings.iter();
         if let Origin::Project(project) = self.origin
             && let Some(name) = &project.environment_with_mail
-            && changes.any(|one| one.setting.starts_with("mail "))
+            && changes.any(|one| MailServer::is_setting(&one.setting))
             && !self.terms.force
         {
             let service = self.service;

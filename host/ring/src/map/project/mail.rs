@@ -9,6 +9,9 @@ use super::Setting;
 use crate::map::ClusterMap;
 use crate::map::credentials::Credential;
 
+/// How the name of this setting begins.
+const NAME_PREFIX: &str = "mail ";
+
 /// The `[mail]` table of `vnode.toml`. It needs feature level 5.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MailServer {
@@ -26,11 +29,17 @@ impl MailServer {
     pub fn credential(&self) -> Option<Credential> {
         Credential::new(self.secret.as_ref()?, &self.url)
     }
+
+    /// Whether a setting, as the API displays it, is a mail server.
+    #[must_use]
+    pub fn is_setting(displayed: &str) -> bool {
+        displayed.starts_with(NAME_PREFIX)
+    }
 }
 
 impl fmt::Display for MailServer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "mail {} from {:?}", self.url, self.from)?;
+        write!(f, "{NAME_PREFIX}{} from {:?}", self.url, self.from)?;
         let mut secret = self.secret.iter();
         secret.try_for_each(|name| write!(f, " with the secret {name}"))
     }
