@@ -23,7 +23,7 @@ pub(crate) use self::example::Sample;
 use crate::excerpt::{SHOWN_MAX, cut};
 use crate::request::Request;
 
-/// Replies up to this size are displayed decoded. Larger replies are displayed as raw RESP.
+/// How much of a key or a stored value is searched for the difference to display.
 const READ_MAX: usize = 4096;
 /// The number of matching characters that are displayed before the first difference between two
 /// texts.
@@ -313,9 +313,6 @@ fn same_reply(one: &Reply, other: &Reply) -> bool {
 
 fn reply_text(reply: &Reply) -> String {
     match reply {
-        // Show a long reply as escaped bytes. Parsing it is not worth the time, since only a small
-        // part is shown.
-        Ok(reply) if reply.len() > READ_MAX => escaped(reply),
         Ok(reply) => match Value::parse(reply, &ReplyLimits::default()) {
             Ok(value) => value.to_json().to_string(),
             Err(_) => "an invalid reply".into(),
@@ -455,6 +452,17 @@ mod tests {
             one.starts_with("…00000000001x") && one.ends_with("x…"),
             "{one}"
         );
+    }
+
+    #[test]
+    fn a_difference_at_the_end_of_a_long_reply_is_shown_as_json() {
+        let ending_in = |last: &str| {
+            let posts = "+a post\r\n".repeat(1000);
+            Outcome::of_reply(reply(&format!("*1001\r\n{posts}+{last}\r\n")))
+        };
+        let found = ending_in("new").differences(&ending_in("old"), "LIST", b"k");
+        assert_eq!(found[0].running, r#"…"a post","new"]"#);
+        assert_eq!(found[0].shadow, r#"…"a post","old"]"#);
     }
 
     #[test]
