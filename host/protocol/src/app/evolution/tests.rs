@@ -125,6 +125,21 @@ fn arguments_are_compared_by_position() {
 }
 
 #[test]
+fn a_declared_rename_of_a_field_is_listed_and_harmless() {
+    let named = |name: &str| {
+        let mut record = object(&format!("{name}:string"));
+        record["x-renamed"] = json!({name: "subject"});
+        table("t", record, &[])
+    };
+    let plain = table("t", object("subject:string"), &[]);
+    let (headline, title) = (named("headline"), named("title"));
+    assert_eq!(plan(&plain, &headline), "field subject is now headline");
+    assert_eq!(plan(&headline, &title), "field headline is now title");
+    assert_eq!(plan(&title, &plain), "field title is now subject");
+    assert_eq!(plan(&title, &title), "");
+}
+
+#[test]
 fn a_renamed_index_table_or_route_is_one_removed_and_one_added() {
     let of = |name, index| table(name, object("a:string"), &[index]);
     assert_eq!(

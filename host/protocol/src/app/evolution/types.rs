@@ -153,6 +153,9 @@ impl<'a> Comparer<'a> {
         let fields = sides.map(|(object, renamed)| {
             properties(object).map(move |(name, field)| (stored_name(renamed, name), field))
         });
+        if from != to {
+            self.note_renames(sides);
+        }
         for (name, fields) in paired(fields) {
             self.steps += 1;
             let dot = if path.is_empty() { "" } else { "." };
@@ -204,6 +207,20 @@ impl<'a> Comparer<'a> {
                     }
                     self.compare_types(walk, &path, [old, new]);
                 }
+            }
+        }
+    }
+
+    /// Notes the fields of a record that keep their stored name and get another name in the code.
+    fn note_renames(&mut self, sides: [(&'a Value, Option<&'a Value>); 2]) {
+        let names = sides.map(|(object, renamed)| {
+            properties(object).map(move |(name, _)| (stored_name(renamed, name), name))
+        });
+        for names in paired(names).into_values() {
+            if let [Some(old), Some(new)] = names
+                && old != new
+            {
+                self.note(&format!("field {old} is now {new}"), None);
             }
         }
     }
