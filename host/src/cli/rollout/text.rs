@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use vnode_api::project::CallDifference;
-use vnode_api::rollout::{GateState, GuardState, Release, Rollout, RolloutPlan, RolloutState};
+use vnode_api::rollout::{
+    Gate, GateState, GuardState, Release, Rollout, RolloutPlan, RolloutState,
+};
 use vnode_api::shadow::DifferenceKind;
 use vnode_api::text::count;
 
@@ -128,25 +130,32 @@ pub(super) fn progress(rollout: &Rollout) -> String {
 pub(in crate::cli) fn rollout_text(rollout: &Rollout) -> String {
     let mut text = format!("rollout    {}   {}\n", progress(rollout), rollout.state);
     if let Some(gate) = &rollout.gate {
-        let soak = humantime::format_duration(Duration::from_millis(rollout.soak_milliseconds));
-        let (new, old, both) = (&gate.new, &gate.old, &gate.compared);
-        text.push_str(&format!(
-            "gate       {}: {}   {} of {soak}   new: {} commands, {} errors, {} traps   old: {} \
-             commands, {} errors, {} traps   {} of {} results differ\n",
-            gate.state,
-            entry(&gate.text),
-            humantime::format_duration(Duration::from_secs(gate.watched_milliseconds / 1000)),
-            new.commands,
-            new.errors,
-            new.traps,
-            old.commands,
-            old.errors,
-            old.traps,
-            both.differ,
-            both.compared
-        ));
+        text.push_str(&format!("gate       {}\n", gate_text(rollout, gate)));
     }
     text
+}
+
+/// Formats a gate's verdict, and the counts behind it. Commands are counted only during the stages,
+/// and results only while they are compared.
+fn gate_text(rollout: &Rollout, gate: &Gate) -> String {
+    let mut parts = vec![format!("{}: {}", gate.state, entry(&gate.text))];
+    if rollout.state != RolloutState::Done {
+        let [watched, soak] = [
+            Duration::from_secs(gate.watched_milliseconds / 1000),
+            Duration::from_millis(rollout.soak_milliseconds),
+        ]
+        .map(humantime::format_duration);
+        parts.push(format!("{watched} of {soak}"));
+        parts.extend([("new", &gate.new), ("old", &gate.old)].map(|(side, one)| {
+            let (commands, errors, traps) = (one.commands, one.errors, one.traps);
+            format!("{side}: {commands} commands, {errors} errors, {traps} traps")
+        }));
+    }
+    if let compared @ 1.. = gate.compared.compared {
+        let differ = gate.compared.differ;
+        parts.push(format!("{differ} of {compared} results differ"));
+    }
+    parts.join("   ")
 }
 
 pub(in crate::cli) fn plan_text(
