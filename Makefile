@@ -280,10 +280,15 @@ costs-baseline: host forum
 	@$(RUNNER) costs --host target/release/host --record $(ARGS)
 
 # Builds target/dist/host with a freshly trained profile, even if no source has changed.
-pgo: guests
+pgo: pgo-guests
 	@host/pgo/build.sh
 
-target/dist/host: $(SOURCES) | guests
+# The guests that the training runs.
+.PHONY: pgo-guests
+pgo-guests: guests search-bench queues-bench
+	@tests/conformance/build-guests.sh forum_in_typescript
+
+target/dist/host: $(SOURCES) | pgo-guests
 	@host/pgo/build.sh
 
 target/dist/$(OTHER_ARCHITECTURE)/host: $(SOURCES) | guests

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # train.sh BINARY: puts an instrumented host under load for a few minutes, on one to three nodes.
 # Each process writes its counters when it exits. The compiler treats code that never ran as cold,
-# so every path whose speed matters needs a load here. Needs `make guests` and curl.
+# so every path whose speed matters needs a load here. Needs curl, and `make pgo-guests`.
 # shellcheck disable=SC1091,SC2154
 set -euo pipefail
 host=$(realpath "${1:?usage: train.sh BINARY}")
@@ -71,6 +71,35 @@ web_load() {
     requests 500 "$api/articles/$slug/favorite" "${signed_in[@]}" --data '{}'
 }
 
+forum_load() {
+    local board=$node_web/boards/1 author path
+    for author in $(seq 20); do
+        request "$node_web/authors" --data '{"id":'"$author"',"name":"Ada","bio":"b"}' >/dev/null
+        requests 10 "$board/posts" --data '{"author":'"$author"',"title":"Café","body":"A & B"}'
+    done
+    for path in "$node_web/hello" "$board/posts/7"; do requests 10000 "$path"; done
+    for path in posts page; do requests 1500 "$board/$path"; done
+    requests 5000 "$node_web/boards/2/posts" --data '{"author":1,"title":"Title","body":"b"}'
+    requests 1000 "$node_web/transfers" --parallel-max 4 --data '{"from":1,"to":2,"amount":1}'
+}
+
+# Each request goes to another shelf, so the same documents can be stored many times.
+search_load() {
+    local id documents='' text
+    for id in $(seq 25); do
+        text=$(seq -s ' ' -f 'w%g' "$id" "$id" $((id * 150)))
+        documents+=',{"id":'$id',"title":"Title","body":"'$text'"}'
+    done
+    request "$node_web/shelves/[1-200]" --parallel --fail-early --data "[${documents#,}]" >/dev/null
+    for text in w3750 w60 w12+w24+w36 %22w12+w24%22; do
+        requests 500 "$node_web/search?text=$text"
+    done
+}
+
+queue_load() {
+    requests 5000 "$node_web/jobs" --data '{"n":1}'
+}
+
 # serve LOAD NODES FLAGS...: starts a cluster, and runs the function LOAD against its last node.
 serve() {
     local load=$1 count=$2 node first='' pids=()
@@ -87,12 +116,20 @@ serve() {
     for node in "${pids[@]}"; do stop "$node"; done
 }
 
-clusters=0 causal=(--vnode kv --vnode counter)
+clusters=0 guests=$root/target/guests causal=(--vnode kv --vnode counter)
 serve causal_load 1 "${causal[@]}" --n 1 --storage memory
 serve causal_load 1 "${causal[@]}" --n 1
 serve causal_load 2 "${causal[@]}" --n 1 --storage memory
 serve causal_load 3 "${causal[@]}" --storage memory
 for count in 1 3; do
-    serve strong_load "$count" --vnode redis --vnode "$root/target/guests/wallet.wasm"
+    serve strong_load "$count" --vnode redis --vnode "$guests/wallet.wasm"
 done
-serve web_load 1 --vnode "$root/target/guests/conduit.wasm"
+serve web_load 1 --vnode "$guests/conduit.wasm"
+# These are in TypeScript, whose SDK leaves its tables to the host.
+uncached=(--web-cache-bytes-max 0)
+serve forum_load 1 --vnode "$guests/forum-typescript.wasm"
+for count in 1 3; do
+    serve forum_load "$count" --vnode "$guests/forum-typescript.wasm" "${uncached[@]}"
+done
+serve search_load 1 --vnode "$guests/search-typescript.wasm" "${uncached[@]}"
+serve queue_load 1 --vnode "$guests/jobs-typescript.wasm"

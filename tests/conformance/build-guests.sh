@@ -154,10 +154,14 @@ with_typescript_sdk() {
 
 # The application of the benchmark `forum`. The Makefile builds the one in Rust.
 forum() {
-  build typescript
-  with_typescript_sdk forum-typescript host/benches/forum/typescript
+  build forum_in_typescript
   build python
   with_python_sdk forum-python host/benches/forum/python
+}
+
+forum_in_typescript() {
+  build typescript
+  with_typescript_sdk forum-typescript host/benches/forum/typescript
 }
 
 # The application of the benchmark `search`.
