@@ -16,6 +16,9 @@ check() {
 check guest python-guest libraries-python
 check web python-web libraries-python-web
 # These are two guests because all of their packages do not fit into one component.
-check texts python-packages/texts libraries-python-texts
+# The first one fits only with cached bytecode, and its first build must succeed without that cache.
+empty_cache=$root/target/libraries/empty-cache
+rm -rf "$empty_cache"
+XDG_CACHE_HOME=$empty_cache check texts python-packages/texts libraries-python-texts
 check tools python-packages/tools libraries-python-tools
 check clients python-clients libraries-python-clients

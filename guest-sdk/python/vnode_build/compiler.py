@@ -111,16 +111,27 @@ def componentize(project: Project, features: Set[str], modules: Set[str], output
         }
         plan["secrets"], plan["stand_ins"] = variables()
         # The component sees each of these folders under its number.
-        folders = (SOURCES, SDK, scratch, folder, project.cache("bytecode"))
+        folders = (SOURCES, SDK, scratch, folder, bytecode := project.cache("bytecode"))
         paths = [f"--python-path={path}" for path in folders]
         built = Path(scratch, "component.wasm")
+
+        def is_large(report: dict[str, Any]) -> bool:
+            if "is_too_large" in report or "refused" in report:
+                return "is_too_large" in report
+            return packages.is_near_memory_limit(wasm.memory_bytes(built.read_bytes()))
 
         def snapshot(preloaded: list[str] | None) -> dict[str, Any]:
             chosen = features if preloaded is None else features | {"source"}
             whole = plan | {"features": chosen, "preloaded": preloaded}
             Path(scratch, "plan.json").write_text(json.dumps(whole, default=sorted))
             command = [*_command(project, chosen, scratch), "componentize", *paths, "component"]
-            report = _run(project, [*command, "--output", built], Path(scratch, "report.json"))
+            command += ["--output", built]
+            cached_at = bytecode.stat().st_mtime_ns
+            report = _run(project, command, Path(scratch, "report.json"))
+            # Compiling a huge module grows the interpreter's memory, which never shrinks. A second
+            # run finds that module's bytecode in the cache.
+            if bytecode.stat().st_mtime_ns != cached_at and is_large(report):
+                report = _run(project, command, Path(scratch, "report.json"))
             if "is_too_large" in report:
                 sys.exit(packages.too_large(staged))
             if "refused" in report:

@@ -115,6 +115,11 @@ def too_large(staged: Packages) -> str:
     )
 
 
+def is_near_memory_limit(memory: int) -> bool:
+    """Whether an instance that starts with these bytes has little room under the default limit."""
+    return memory >> 20 >= _MEMORY_MIB_MAX * 0.7
+
+
 def warnings(staged: Packages, size: int, memory: int) -> Iterator[str]:
     if names := ", ".join(sorted({*staged.missing.values()})):
         yield f"a guest has only the Python code of {names}, without the native extensions"
@@ -124,7 +129,8 @@ def warnings(staged: Packages, size: int, memory: int) -> Iterator[str]:
             f"the component has {size >> 20} MiB, and by default a node accepts "
             f"{_COMPONENT_MIB_MAX} MiB{advice} raise --component-bytes-max on every node"
         )
-    if (mib := memory >> 20) >= _MEMORY_MIB_MAX * 0.7:
+    if is_near_memory_limit(memory):
+        mib = memory >> 20
         yield (
             f"an instance starts with {mib} MiB of its own. By default, calls fail beyond "
             f"{_MEMORY_MIB_MAX} MiB, and guarded rollouts beyond 80 % of that{advice} raise "
