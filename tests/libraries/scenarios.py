@@ -5,6 +5,7 @@ are still there. Each scenario imports its own library, so that a process loads 
 """
 
 import asyncio
+import functools
 import operator
 import subprocess
 import sys
@@ -237,13 +238,28 @@ def rq(url: str) -> Iterator[Step]:
     client = redis.from_url(url)
     live, parked = Queue("live", connection=client), Queue("parked", connection=client)
     worker = [sys.executable, "-m", "rq.cli", "worker", "--quiet", "--url", url]
+    burst = [*worker, "--burst", "parked", "live"]
+    live_jobs = []
+
+    @functools.cache
+    def drain() -> None:
+        subprocess.run(burst, check=True)
+        # The worker finishes its current job first.
+        process.terminate()
+        process.wait()
+        # RQ abandons the job that its worker holds when the failover interrupts a command.
+        abandoned = [job for job in live_jobs if job.get_status() != "finished"]
+        assert len(abandoned) <= 1, abandoned
+        for job in abandoned:
+            live.enqueue_job(job)
+            subprocess.run(burst, check=True)
 
     def step(n: int) -> Check:
         jobs = [queue.enqueue(operator.mul, n, 2) for queue in (live, parked)]
+        live_jobs.append(jobs[0])
 
         def check() -> None:
-            if parked.count:
-                subprocess.run([*worker, "--burst", "parked", "live"], check=True)
+            drain()
             for job in jobs:
                 assert job.latest_result(timeout=RESULT_SECONDS).return_value == 2 * n
 
