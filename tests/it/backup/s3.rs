@@ -248,7 +248,9 @@ fn a_continuous_backup_in_s3_loses_only_the_last_seconds() {
                 let done = steps();
                 eventually("writes to go on", || (steps() > done + 100).then_some(()));
             }
-            eventually("a problem", || problem(node, "backup_behind"));
+            // The other nodes show the claimant's problem without its code.
+            let writer = cluster.node(cluster.claimant());
+            eventually("a problem", || problem(writer, "backup_behind"));
             tests::signal("CONT", &server);
             let shipped = workload.acknowledged.load(SeqCst);
             await_shipped_by(node);
