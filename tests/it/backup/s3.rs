@@ -251,6 +251,12 @@ fn a_continuous_backup_in_s3_loses_only_the_last_seconds() {
             // The other nodes show the claimant's problem without its code.
             let writer = cluster.node(cluster.claimant());
             eventually("a problem", || problem(writer, "backup_behind"));
+            for one in cluster.nodes() {
+                eventually("the problem on every node", || {
+                    let problems = one.json("/v1/status")["problems"].to_string();
+                    problems.contains(&format!("backup in {at}")).then_some(())
+                });
+            }
             tests::signal("CONT", &server);
             let shipped = workload.acknowledged.load(SeqCst);
             await_shipped_by(node);
