@@ -226,24 +226,31 @@ mod tests {
 
     #[test]
     fn the_gate_of_a_finished_rollout_shows_only_what_is_still_counted() {
-        let gate_line = |state, compared| {
+        let gate_line = |state, commands, compared| {
             let mut body = rollout("canary", state, 3);
             body["soak_milliseconds"] = json!(5000);
             body["gate"] = json!({
-                "state": "watching", "text": "fine", "new": {"commands": 9}, "compared": compared,
+                "state": "watching", "text": "fine", "new": {"commands": commands},
+                "compared": compared,
             });
             let text = rollout_text(&serde_json::from_value(body).unwrap());
             text.lines().last().unwrap().to_owned()
         };
-        assert_eq!(
-            gate_line("running", json!({})),
-            "gate       watching: fine   0s of 5s   new: 9 commands, 0 errors, 0 traps   \
-             old: 0 commands, 0 errors, 0 traps"
-        );
-        assert_eq!(
-            gate_line("done", json!({"compared": 4, "differ": 1})),
-            "gate       watching: fine   1 of 4 results differ"
-        );
+        for (state, commands) in [("running", 0), ("paused", 0), ("rolled-back", 9)] {
+            assert_eq!(
+                gate_line(state, commands, json!({})),
+                format!(
+                    "gate       watching: fine   0s of 5s   new: {commands} commands, 0 errors, \
+                     0 traps   old: 0 commands, 0 errors, 0 traps"
+                )
+            );
+        }
+        for state in ["done", "rolled-back", "finalized"] {
+            assert_eq!(
+                gate_line(state, 0, json!({"compared": 4, "differ": 1})),
+                "gate       watching: fine   1 of 4 results differ"
+            );
+        }
     }
 
     #[test]

@@ -139,7 +139,8 @@ pub(in crate::cli) fn rollout_text(rollout: &Rollout) -> String {
 /// and results only while they are compared.
 fn gate_text(rollout: &Rollout, gate: &Gate) -> String {
     let mut parts = vec![format!("{}: {}", gate.state, entry(&gate.text))];
-    if rollout.state != RolloutState::Done {
+    let is_counting = matches!(rollout.state, RolloutState::Running | RolloutState::Paused);
+    if is_counting || gate.new.commands > 0 || gate.old.commands > 0 {
         let [watched, soak] = [
             Duration::from_secs(gate.watched_milliseconds / 1000),
             Duration::from_millis(rollout.soak_milliseconds),
