@@ -9,6 +9,7 @@ import functools
 import operator
 import subprocess
 import sys
+import tempfile
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager
@@ -249,7 +250,10 @@ def rq(url: str) -> Iterator[Step]:
         process.wait()
         # RQ abandons the job that its worker holds when the failover interrupts a command.
         abandoned = [job for job in live_jobs if job.get_status() != "finished"]
-        assert len(abandoned) <= 1, abandoned
+        log.seek(0)
+        printed = log.read()
+        has_failed = "Traceback" in printed or "terminated unexpectedly" in printed
+        assert len(abandoned) <= int(has_failed), (abandoned, printed)
         for job in abandoned:
             live.enqueue_job(job)
             subprocess.run(burst, check=True)
@@ -265,7 +269,10 @@ def rq(url: str) -> Iterator[Step]:
 
         return check
 
-    with subprocess.Popen([*worker, "live"]) as process:
+    with (
+        tempfile.TemporaryFile("w+") as log,
+        subprocess.Popen([*worker, "live"], stdout=log, stderr=log) as process,
+    ):
         try:
             yield step
         finally:
