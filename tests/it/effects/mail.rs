@@ -165,6 +165,24 @@ fn a_password_goes_only_to_the_server_for_which_it_was_set() {
 }
 
 #[test]
+fn removing_a_destination_does_not_pass_its_password_to_the_next_server() {
+    let cluster = Cluster::of(1, &in_memory());
+    let (node, old) = (cluster.node(1), "smtp://127.0.0.1:1");
+    deploy(node, "", "");
+    node.request("PUT", "/v1/services/courier/secrets/SMTP", Some("hidden"));
+    deploy(node, &table(old), "");
+    deploy(node, "", "");
+    let bound = format!("SMTP for {old}");
+    let listed = || node.must(&["secret", "list", "courier"]);
+    assert_eq!(listed(), format!("SMTP\n{bound}\n"));
+
+    let hint = "secret remove courier SMTP`";
+    node.refuses(&["secret", "remove", "courier", &bound], &[hint]);
+    node.must(&["secret", "remove", "courier", "SMTP"]);
+    assert!(!listed().contains("SMTP"));
+}
+
+#[test]
 fn mail_that_waits_behind_a_slow_server_is_reported() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let cluster = Cluster::of(1, &in_memory());

@@ -169,6 +169,21 @@ pub(super) async fn remove_secret(
         let detail = format!("{} has no secret {name:.64?}", service.name());
         return Err(Problem::not_found(detail).hint("`host secret list` shows the names"));
     }
+    if let Some(Credential { name: own, .. }) = Credential::parse(&name)
+        && secrets.bound(&own).all(|bound| *bound == name)
+        && secrets.get(secrets.stored_name(&own)).is_some()
+    {
+        // Once a secret has no destination, the next one that is deployed inherits its value.
+        let detail = format!(
+            "{own} also has a value without a destination, which the next mail server or provider \
+             would then receive"
+        );
+        let hint = format!(
+            "nothing was changed; remove both with `host secret remove {} {own}`",
+            service.name()
+        );
+        return Err(Problem::conflict(detail).hint(hint));
+    }
     let versions = view.map().versions().get(service.name());
     if name.starts_with(READABLE)
         && versions.and_then(Versions::under_way).is_some()
