@@ -218,18 +218,20 @@ impl Candidate {
 /// The deploy has announced that change, and the new revision is not filled yet, so there is
 /// nothing to compare.
 fn use_other_revisions(old: &Progress, new: &Progress) -> bool {
-    fn index_of(call: &Call) -> Option<&[u8]> {
-        let Call::Command(call) = call else {
-            return None;
-        };
-        let is_lookup = matches!(call.command.as_str(), "INDEX.SEARCH" | "INDEX.TOTAL");
-        call.args.first().filter(|_| is_lookup).map(Vec::as_slice)
+    fn index_name(index: &[u8]) -> Option<&[u8]> {
+        index.split(|byte| *byte == b'@').next()
     }
     let is_revised = |old: &Call, new: &Call| {
-        index_of(old).zip(index_of(new)).is_some_and(|(old, new)| {
-            let [old_name, new_name] = [old, new].map(|all| all.split(|byte| *byte == b'@').next());
-            old != new && old_name == new_name
-        })
+        let (Call::Command(old), Call::Command(new)) = (old, new) else {
+            return false;
+        };
+        let indexes = old.args.first().zip(new.args.first());
+        // The second argument is the scope of a search or the group of a total. It decides whose
+        // records the caller gets, so it must not change unnoticed.
+        matches!(old.command.as_str(), "INDEX.SEARCH" | "INDEX.TOTAL")
+            && (&old.service, &old.command) == (&new.service, &new.command)
+            && old.args.get(1) == new.args.get(1)
+            && indexes.is_some_and(|(old, new)| old != new && index_name(old) == index_name(new))
     };
     let (Step::Waiting(calls), Step::Waiting(others)) = (&old.step, &new.step) else {
         return false;
@@ -417,11 +419,11 @@ mod tests {
     }
 
     fn waiting(calls: &[(&str, &str)]) -> Progress {
-        let call = |(command, key): &(&str, &str)| {
+        let call = |(command, args): &(&str, &str)| {
             Call::Command(Invocation {
                 service: None,
                 command: (*command).into(),
-                args: vec![key.as_bytes().into()],
+                args: args.split(' ').map(|one| one.as_bytes().into()).collect(),
             })
         };
         let (operations, step) = (Vec::new(), Step::Waiting(calls.iter().map(call).collect()));
@@ -430,13 +432,15 @@ mod tests {
 
     #[test]
     fn a_changed_index_excuses_no_other_difference_in_its_round() {
-        let old = waiting(&[("INDEX.SEARCH", "text@1"), ("PAY", "ada")]);
-        let revised = ("INDEX.SEARCH", "text@2");
+        let old = waiting(&[("INDEX.SEARCH", "text@1 ada"), ("PAY", "ada")]);
+        let revised = ("INDEX.SEARCH", "text@2 ada");
         for (calls, is_excused) in [
             (&[revised, ("PAY", "ada")][..], true),
             (&[revised, ("PAY", "bob")], false),
             (&[revised], false),
-            (&[("INDEX.SEARCH", "other@2"), ("PAY", "ada")], false),
+            (&[("INDEX.SEARCH", "other@2 ada"), ("PAY", "ada")], false),
+            (&[("INDEX.SEARCH", "text@2 bob"), ("PAY", "ada")], false),
+            (&[("INDEX.TOTAL", "text@2 ada"), ("PAY", "ada")], false),
         ] {
             assert_eq!(use_other_revisions(&old, &waiting(calls)), is_excused);
         }
