@@ -50,6 +50,11 @@ check_launcher() {
     kill -KILL "$(pgrep --parent "$node_pid")"
     wait "$node_pid" 2>/dev/null || code=$?
     [ "$code" = 137 ] || fail "the launcher turned SIGKILL into exit code $code"
+    start_node orphaned
+    started="$started $(pgrep --parent "$node_pid")"
+    kill -KILL "$node_pid"
+    timeout 30 sh -c "while curl --silent --noproxy '*' $node_http/healthz; do sleep 0.1; done" \
+        >/dev/null || fail "the node has outlived its killed launcher"
     other="data:text/javascript,Object.defineProperty(process, 'platform', { value: 'win32' })"
     [[ $(node --import "$other" "$host" 2>&1) == *"no binary for win32"*WSL* ]] ||
         fail "the launcher does not explain an unsupported platform"

@@ -1,5 +1,7 @@
 //! The `host` binary: parses the command line, runs a node or a command, and sets the exit code.
 
+mod launcher;
+
 use std::io::{self, IsTerminal, Stdout, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
@@ -66,6 +68,7 @@ fn report(error: &anyhow::Error, json: bool, output: &mut Output) -> io::Result<
 }
 
 fn run(invocation: &Invocation, output: &mut Output) -> anyhow::Result<Exit> {
+    launcher::watch().context("cannot start a thread")?;
     let Some(config) = invocation.node()? else {
         let exit = invocation.run_command(output)?;
         output.flush()?;

@@ -55,7 +55,9 @@ function findBinary() {
 const binary = findBinary();
 // Node runs a handler only after this script's last line, and so never before the child exists.
 for (const signal of SIGNALS) process.on(signal, () => child.kill(signal));
-const child = spawn(binary, process.argv.slice(2), { stdio: 'inherit' });
+// SIGKILL cannot be forwarded, so the binary exits by itself once this process is gone.
+const env = { ...process.env, VNODE_LAUNCHER_PID: String(process.pid) };
+const child = spawn(binary, process.argv.slice(2), { env, stdio: 'inherit' });
 
 child.on('error', (error) => {
   requireGlibc();
