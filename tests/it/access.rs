@@ -6,6 +6,7 @@ mod jobs;
 mod limits;
 mod logins;
 mod roles;
+mod rollouts;
 mod workflows;
 
 use std::io::{BufRead, BufReader, Read, Seek, Write};

@@ -17,7 +17,7 @@ use vnode_cluster::failpoint;
 use vnode_cluster::worker::{self, Next, Round, Stop, Worker};
 use vnode_ring::rollout::gate::{Baseline, Sample, Verdict, judge};
 use vnode_ring::rollout::pace::Watched;
-use vnode_ring::rollout::shadow::{Tally, breach, slower};
+use vnode_ring::rollout::shadow::{Compared, Tally, breach, slower};
 use vnode_ring::service::Guarding;
 use vnode_ring::{MapChange, MemberStatus, NodeName, Rollout, RolloutEvent, Stage, Versions, View};
 use vnode_runtime::Runtime;
@@ -274,6 +274,23 @@ impl Driver {
         nodes.join(", ")
     }
 
+    /// Removes the examples of a service that hides its rows from some users. The reason for a
+    /// rollback would quote one, and every user with the role `read` can see that reason.
+    fn withhold_examples(&self, service: &str, compared: &mut BTreeMap<String, Compared>) {
+        let service = self.runtime.registry.service(service);
+        if !self.runtime.access.is_on() || service.is_some_and(|one| !one.hides_rows()) {
+            return;
+        }
+        let versions = service.map(|one| one.guest_versions()).unwrap_or_default();
+        for (command, one) in compared {
+            // A procedure's example describes its steps without their values.
+            let mut manifests = versions.iter().map(|one| one.guest.manifest());
+            if !manifests.any(|manifest| manifest.procedures.contains(command)) {
+                one.example = None;
+            }
+        }
+    }
+
     /// Evaluates a stage of an unguarded rollout, using the canaries' comparison results and the
     /// counters of both versions.
     async fn judge_samples(
@@ -283,13 +300,14 @@ impl Driver {
         rollout: &Rollout,
         [new, old]: [&Sample; 2],
     ) -> (Tally, Verdict) {
-        let (compared, limits) = (
+        let (mut compared, limits) = (
             self.rollouts.compared(view, service, rollout).await,
             &self.runtime.limits,
         );
         let all = compared
             .values()
             .fold(Tally::default(), |all, one| all.and(&one.tally));
+        self.withhold_examples(service, &mut compared);
         let divergence = breach(
             &compared,
             &rollout.terms.expected,

@@ -88,7 +88,7 @@ fn versions_text(
         let rollout = client.fetch(routes::current_rollout(service))?;
         text.push_str(&rollout_text(&rollout));
         // The examples need the role `deploy`, and nodes of earlier releases have none.
-        if rollout.state == RolloutState::Done
+        if matches!(rollout.state, RolloutState::Done | RolloutState::RolledBack)
             && let Ok(details) = client.fetch(routes::rollout_details(service))
         {
             text.push_str(&differences_text(session, &details.differences));

@@ -21,7 +21,9 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use vnode_access::app::keyring::Keyring;
 use vnode_config::Replication;
 use vnode_protocol::app::files::Files;
+use vnode_protocol::app::{Policy, Visibility};
 use vnode_protocol::descriptor::{CommandSpec, Quorum};
+use vnode_replica::entities::shared;
 use vnode_replica::history::Timeline;
 use vnode_replica::tasks::Agenda;
 use vnode_replica::tasks::schedules::Followed;
@@ -545,6 +547,17 @@ impl Service {
         guest_versions
             .find(|guest_version| guest_version.guest.digest() == digest)
             .cloned()
+    }
+
+    /// Whether a loaded version has internal or sensitive commands. Such a guest keeps data from
+    /// its clients, so only users who could deploy another guest may see its rows.
+    #[doc(hidden)]
+    pub fn hides_rows(&self) -> bool {
+        let hides = |(name, one): (&String, &Policy)| {
+            one.is_sensitive || one.visibility == Visibility::Internal && !shared::is_command(name)
+        };
+        let mut versions = self.guest_versions().into_iter();
+        versions.any(|one| one.guest.manifest().policies.iter().any(hides))
     }
 
     /// All loaded versions.

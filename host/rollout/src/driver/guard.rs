@@ -35,6 +35,8 @@ impl Driver {
         if rollout.stage == Stage::Done && self.settles(service, rollout) != Some(false) {
             return findings.failures(tolerance);
         }
+        let mut findings = findings.clone();
+        self.withhold_examples(service, &mut findings.commands);
         let divergence = findings.breach(tolerance);
         divergence.or_else(|| slower(&findings.commands, limits.time_percent))
     }

@@ -15,6 +15,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
+use vnode::service::Service;
 use vnode_access::{Caller, Credentials, Forbidden, LoginError, Resource, Role};
 use vnode_api::routes::{Needs, Route};
 use vnode_runtime::client::login::log_in;
@@ -50,6 +51,11 @@ impl Identity {
     pub(super) fn may(&self, role: Role, resource: Resource<'_>) -> bool {
         let allows = |caller: &Caller| caller.grant().allows(role, resource).is_ok();
         self.caller.as_ref().is_none_or(allows)
+    }
+
+    /// Whether the user may see all rows of a service, and so the results of any of its commands.
+    pub(super) fn may_see_rows(&self, service: &Service) -> bool {
+        self.may(role_for_rows(service), Resource::Service(service.name()))
     }
 
     /// Refuses a login that has been revoked since the request began.
@@ -135,6 +141,14 @@ async fn authorize(identity: &Identity, needs: Needs, parts: &mut Parts) -> Resu
             let service = service.map(|(_, service)| Resource::Service(service));
             identity.authorize(role, service.unwrap_or(Resource::AllServices))
         }
+    }
+}
+
+/// The role that a user needs to see a service's rows.
+pub(super) fn role_for_rows(service: &Service) -> Role {
+    match service.hides_rows() {
+        true => Role::Deploy,
+        false => Role::Read,
     }
 }
 

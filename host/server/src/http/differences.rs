@@ -2,29 +2,31 @@
 
 use std::collections::BTreeMap;
 
-use axum::Json;
 use axum::extract::{Path, State};
+use axum::{Extension, Json};
 use vnode_api::differences::{CommandDifferences, Differences};
 use vnode_api::project::{CallDifference, RolloutDetails};
 use vnode_protocol::app::sections;
 use vnode_ring::Versions;
 use vnode_ring::rollout::guard::Example;
 
+use super::access::Identity;
 use super::problem::Problem;
 use super::{Node, rollouts, services};
 
 pub(super) async fn list_differences(
     State(node): Node,
     Path(service): Path<String>,
+    Extension(identity): Extension<Identity>,
 ) -> Result<Json<Differences>, Problem> {
     let (service, view) = (services::find(&node, &service)?, node.runtime().view());
     let rollout = rollouts::rollout_of(&view, &service)?;
     let found = node.rollouts().differences(&view, service.name(), rollout);
-    let commands = found.await.into_iter();
+    let (commands, may_see) = (found.await.into_iter(), identity.may_see_rows(&service));
     let commands = commands.map(|(command, compared)| CommandDifferences {
         command,
         tally: (&compared.tally).into(),
-        example: compared.example.as_ref().map(Into::into),
+        example: (compared.example.as_ref().filter(|_| may_see)).map(Into::into),
     });
     Ok(Json(Differences {
         rollout: rollout.id,

@@ -90,9 +90,14 @@ pub(super) async fn start_shadow(
 pub(super) async fn shadow_report(
     State(node): Node,
     Path(service): Path<String>,
+    Extension(identity): Extension<Identity>,
 ) -> Result<Json<ShadowReport>, Problem> {
     let service = services::find(&node, &service)?;
-    Ok(Json(current_report(&node, &service)?))
+    let mut report = current_report(&node, &service)?;
+    if !identity.may_see_rows(&service) {
+        report.examples.clear();
+    }
+    Ok(Json(report))
 }
 
 pub(super) async fn stop_shadow(

@@ -26,7 +26,7 @@ use crate::dry_run;
 use crate::frames::write_frame;
 use crate::guest_version::GuestVersion;
 use crate::job::{Args, Job, command_of};
-use crate::outcome::{Outcome, first_key};
+use crate::outcome::{self, Outcome, first_key};
 use crate::request::Request;
 use crate::runner::{GuestRunner, Stopped};
 
@@ -168,7 +168,8 @@ impl Shadow {
             let refused = new.outcome.as_ref().is_some_and(|new| new.reply.is_err());
             let verdict = compare(Outcome::of_done(running.state(), &done), new.outcome);
             let command = (job.command.name, job.first_key(site.version));
-            let sample = sample(command, verdict, refused, (took, new.took));
+            let versions = [site.version, &*self.comparison.edition];
+            let sample = sample(versions, command, verdict, refused, (took, new.took));
             self.comparison
                 .add(sample, (running.memory_bytes(), memory));
         }
@@ -313,6 +314,7 @@ impl Replay<'_> {
         );
         let command = (&*spec.name, first_key(spec, request));
         self.samples.extend(sample(
+            [self.version, self.own],
             command,
             verdict,
             prepared.is_err(),
@@ -377,8 +379,9 @@ impl Replay<'_> {
                 (&*spec.name, first_key(spec, request)),
                 matches!(new, Answer::Error { .. }),
             );
+            let versions = [self.version, self.own];
             self.samples
-                .extend(sample(command, verdict, refused, times));
+                .extend(sample(versions, command, verdict, refused, times));
         }
         Ok(true)
     }
@@ -386,6 +389,7 @@ impl Replay<'_> {
 
 /// Builds the record of one comparison, for the command with this name and first key.
 fn sample(
+    versions: [&GuestVersion; 2],
     (name, key): (&str, &[u8]),
     verdict: Verdict,
     refused: bool,
@@ -394,7 +398,21 @@ fn sample(
     let differences = match verdict {
         Verdict::Unknown => return None,
         Verdict::Same => Vec::new(),
-        Verdict::Differs(mismatch) => mismatch.old.differences(&mismatch.new, name, key),
+        Verdict::Differs(mismatch) => {
+            let is_sensitive = |command: &str| {
+                let command = command.to_ascii_uppercase();
+                (versions.iter()).any(|one| one.guest.manifest().policy(&command).is_sensitive)
+            };
+            let call = outcome::Sample {
+                name,
+                key,
+                args: Vec::new(),
+                is_sensitive: is_sensitive(name),
+            };
+            // `describe` reports its second outcome as that of the running version.
+            call.describe([&mismatch.new, &mismatch.old], is_sensitive)
+                .0
+        }
     };
     Some(Sample {
         command: name.to_owned(),

@@ -43,7 +43,7 @@ entity! {
         #[read]
         fn count(&self) -> Result<i64> {
             announce(&self.0, "command");
-            store::get_int(self.key())
+            Ok(store::get_int(self.key())? + surplus(&self.0))
         }
 
         /// The stored text
@@ -92,7 +92,7 @@ entity! {
         fn unlock(&self, password: String) -> Result<()> {
             let again = self.unlock(password).into_call()?;
             effects::set_timer("unlock", context::now_ms() + 3_600_000, again)?;
-            store::put(self.key(), "0")
+            store::put(self.key(), surplus(&self.0).to_string())
         }
 
         /// Call an endpoint with a secret
@@ -214,6 +214,14 @@ procedures! {
             "forever" => std::future::pending().await,
             code => Err(Error::new(code.to_owned(), "the combination is 1234")),
         }
+    }
+}
+
+/// The other version is off by this amount for the counter `differs`.
+fn surplus(counter: &str) -> i64 {
+    match cfg!(feature = "other") && counter == "differs" {
+        true => 987_654,
+        false => 0,
     }
 }
 

@@ -15,17 +15,15 @@ use vnode_api::time;
 use vnode_backup::redis;
 use vnode_history::entity::is_of_index;
 use vnode_protocol::app::end_user::EndUser;
-use vnode_protocol::app::{Policy, Visibility};
 use vnode_protocol::descriptor::server::split_database;
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
-use vnode_replica::entities::shared;
 use vnode_replica::history::{Call, ChangeId, Link, Record, RowChange, Source};
 use vnode_replica::tasks::{Action, Deferred, Invocation};
 use vnode_runtime::{Runtime, tasks};
 
 use super::rows::{self, RedisRows, json};
-use crate::http::access::Identity;
+use crate::http::access::{Identity, role_for_rows};
 use crate::http::problem::Problem;
 
 const ACTION_CHARS_MAX: usize = 1024;
@@ -41,27 +39,18 @@ pub(super) struct Viewer<'a> {
 }
 
 impl<'a> Viewer<'a> {
-    /// Refuses a user without access to the service. A guest with internal or sensitive commands
-    /// keeps data from its clients, so its rows need the role that could deploy another guest.
+    /// Refuses a user without access to the service's rows.
     pub(super) fn new(
         runtime: &'a Runtime,
         service: &'a Service,
         identity: &'a Identity,
     ) -> Result<Viewer<'a>, Problem> {
-        let hides = |(name, one): (&String, &Policy)| {
-            one.is_sensitive || one.visibility == Visibility::Internal && !shared::is_command(name)
-        };
-        let mut versions = service.guest_versions().into_iter();
-        let role = match versions.any(|one| one.guest.manifest().policies.iter().any(hides)) {
-            true => Role::Deploy,
-            false => Role::Read,
-        };
         let whole = Resource::Service(service.name());
         let has_service = identity
             .caller()
             .is_none_or(|one| one.grant().has_service(service.name()));
         identity.authorize(
-            role,
+            role_for_rows(service),
             if has_service {
                 Resource::Cluster
             } else {
