@@ -1,7 +1,7 @@
-//! Stops this process when the npm package's launcher has been killed.
+//! Stops this process when its launcher has been killed: the npm package's script, or `host dev`.
 //!
-//! The launcher forwards signals, but cannot forward SIGKILL. A node that outlived it would keep
-//! its ports and its data directory, although the process that the user knows about is gone.
+//! A launcher that gets SIGKILL cannot stop its child. A node that outlived it would keep its ports
+//! and its data directory, although the process that the user knows about is gone.
 
 use std::os::unix::process::parent_id;
 use std::time::Duration;

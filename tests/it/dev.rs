@@ -118,7 +118,7 @@ impl Dev {
 impl Drop for Dev {
     fn drop(&mut self) {
         if matches!(self.child.try_wait(), Ok(None)) {
-            // Use SIGTERM, not SIGKILL, so that the process can stop its nodes.
+            // Unlike SIGKILL, SIGTERM lets the process wait for its nodes.
             signal("TERM", &self.child.id().to_string());
             drop(self.child.wait());
         }
@@ -291,6 +291,17 @@ fn host_dev_watches_a_component_file_and_exits_when_a_node_crashes() {
         1,
         &["error: node1 exited unexpectedly: signal: 9", "\n  next: "],
     );
+}
+
+#[test]
+fn the_nodes_of_host_dev_exit_when_it_is_killed() {
+    let dev = Dev::start(&[arg(&guest("counter")), "--port", "0"]);
+    let port = dev.nodes()[0].1;
+    assert_eq!(client(port).run("INCR a"), Reply::Int(1));
+    signal("KILL", &dev.child.id().to_string());
+    eventually("the node to free its port", || {
+        std::net::TcpStream::connect(("127.0.0.1", port)).err()
+    });
 }
 
 #[test]

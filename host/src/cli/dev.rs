@@ -7,6 +7,7 @@
 mod events;
 mod fleet;
 mod notice;
+mod process_group;
 mod source;
 mod swap;
 mod watch;

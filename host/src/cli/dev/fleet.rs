@@ -18,6 +18,7 @@ use tempfile::TempDir;
 use super::super::compile_cache;
 use super::super::report::Failure;
 use super::notice::Notice;
+use super::process_group::ProcessGroup;
 
 /// Log filter for the nodes. It shows warnings and all guest output, and hides the routine messages
 /// of cluster formation.
@@ -41,7 +42,7 @@ struct State {
     /// The data directory; `None` after shutdown.
     data: Option<TempDir>,
     nodes: Vec<Process>,
-    page_server: Option<Child>,
+    page_server: Option<ProcessGroup>,
 }
 
 /// A node's child process.
@@ -117,7 +118,7 @@ impl Fleet {
     pub(super) fn serve_pages(&self, command: &mut Command) -> anyhow::Result<()> {
         let mut state = self.state.lock();
         state.data.as_ref().context("`host dev` is shutting down")?;
-        state.page_server = Some(command.process_group(0).spawn().context("cannot run sh")?);
+        state.page_server = Some(ProcessGroup::spawn(command).context("cannot run sh")?);
         Ok(())
     }
 
@@ -168,6 +169,8 @@ impl Fleet {
             // Use a separate process group, so that the terminal's Ctrl-C does not reach the nodes.
             // `Fleet::end` stops them instead.
             .process_group(0)
+            // The node exits by itself if this process is killed.
+            .env("VNODE_LAUNCHER_PID", std::process::id().to_string())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
@@ -228,12 +231,7 @@ impl Fleet {
             .find(|node| Some(node.name.as_str()) == gone);
         let status = gone.and_then(Process::wait_for_exit);
         self.quiet.store(true, Ordering::Relaxed);
-        if let Some(mut server) = state.page_server.take() {
-            // Signal its whole group, because npm does not pass signals on.
-            let line = format!("kill -s KILL -- -{}", server.id());
-            drop(Command::new("sh").args(["-c", &line]).output());
-            drop(server.wait());
-        }
+        drop(state.page_server.take());
         // Draining is needless: the data is temporary, or every acknowledged write is on disk.
         for node in &mut nodes {
             drop(node.child.kill());
