@@ -30,6 +30,7 @@ use vnode_wasm::{GuestError, tables};
 
 use self::undo::UndoLog;
 use crate::guest_version::GuestVersion;
+use crate::outcome::SensitiveCommands;
 
 /// The guest version that a vnode must run, and the rollout guard that applies to it, if any.
 #[derive(Clone)]
@@ -105,8 +106,7 @@ pub struct Guard {
     offered: AtomicBool,
     /// Whether the rollout settles when it is done.
     settles: bool,
-    /// The names of the commands that either version declares as sensitive.
-    sensitive: BTreeSet<String>,
+    sensitive: SensitiveCommands,
     /// Whether the new version lists tables for the host to fill.
     lists_tables: bool,
     /// The tables of the old version, with the names of their indexes.
@@ -173,14 +173,12 @@ impl Guard {
                 ..CommandRecord::default()
             });
         }
-        let policies = from.1.policies.iter().chain(&to.1.policies);
-        let sensitive = policies.filter(|(_, policy)| policy.is_sensitive);
         Guard {
             rollout,
             from: old.guest.release(),
             version: new.guest.digest().into(),
             settles: new.guest.settles(),
-            sensitive: sensitive.map(|(name, _)| name.clone()).collect(),
+            sensitive: SensitiveCommands::of([&old.guest, &new.guest]),
             roles,
             additions: Arc::new(additions),
             writes,
@@ -247,8 +245,8 @@ impl Guard {
         seen.commands.iter().filter_map(example).collect()
     }
 
-    pub(crate) fn is_sensitive(&self, command: &str) -> bool {
-        self.sensitive.contains(&command.to_ascii_uppercase())
+    pub(crate) fn sensitive(&self) -> &SensitiveCommands {
+        &self.sensitive
     }
 
     /// The log of writes that the new version committed without a comparison against the old

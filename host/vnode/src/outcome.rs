@@ -3,6 +3,7 @@
 mod example;
 mod indexes;
 mod pruning;
+mod sensitive;
 mod table_rows;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use vnode_store::RowKey;
 use vnode_wasm::{Answer, CoveragePage, Done, Lifetime, Lifetimes, VnodeState};
 
 pub(crate) use self::example::Sample;
+pub(crate) use self::sensitive::SensitiveCommands;
 use crate::excerpt::{SHOWN_MAX, cut};
 use crate::request::Request;
 

@@ -4,10 +4,10 @@ use vnode_replica::tasks::{Action, Deferred};
 use vnode_ring::rollout::guard::Example;
 use vnode_ring::rollout::shadow::{Difference, Side};
 
-use super::{Outcome, cut, shown};
+use super::{Outcome, SensitiveCommands, cut, shown};
 use crate::excerpt;
 
-const WITHHELD: &str = "(not shown, because a sensitive command is involved)";
+const WITHHELD: &str = "(not shown: it involves a sensitive command or another service)";
 
 /// A call for which two versions gave different results.
 pub(crate) struct Sample<'a> {
@@ -21,17 +21,23 @@ pub(crate) struct Sample<'a> {
 
 impl Sample<'_> {
     /// Lists the differences between the call's outcomes, and makes an example of the first.
-    /// `is_sensitive` is asked about the commands of timers and messages.
+    ///
+    /// `service` is the one that ran the call. The arguments of a message to another service are
+    /// never shown, because only that service's guest declares which of its commands are sensitive.
     pub(crate) fn describe(
         &self,
         [old, new]: [&Outcome; 2],
-        is_sensitive: impl Fn(&str) -> bool,
+        service: &str,
+        sensitive: &SensitiveCommands,
     ) -> (Vec<Difference>, Example) {
+        let is_withheld = |receiver: Option<&str>, command: &str| {
+            receiver.is_some_and(|one| !one.eq_ignore_ascii_case(service)) || sensitive.has(command)
+        };
         let [old, new] = [old, new].map(|outcome| {
             let mut outcome = outcome.clone();
             for effect in &mut outcome.deferred {
                 if let Deferred::Add(_, action) = effect {
-                    action.withhold(|_, command| is_sensitive(command));
+                    action.withhold(is_withheld);
                 }
             }
             outcome
@@ -113,7 +119,19 @@ mod tests {
             args: vec![&b"org:a"[..], b"ann"],
             is_sensitive,
         };
-        sample.describe([&old, &new], |name| name == "LOGIN").1
+        let sensitive = SensitiveCommands(["LOGIN".into()].into());
+        sample.describe([&old, &new], "Shop", &sensitive).1
+    }
+
+    /// Two messages that differ in their second argument.
+    fn messages(service: &str, command: &str) -> [Action; 2] {
+        ["a", "b"].map(|argument| Action::Message {
+            service: service.into(),
+            run: Invocation {
+                command: command.into(),
+                args: vec!["user:a".into(), argument.into()],
+            },
+        })
     }
 
     fn mail(subject: &str, key: &str) -> Action {
@@ -150,13 +168,13 @@ mod tests {
     fn nothing_but_the_key_of_a_sensitive_command_is_shown() {
         let found = example(true, [mail("Hello", "k"), mail("Welcome", "k")]);
         assert_eq!((&*found.call, &*found.new), ("INVITE org:a", WITHHELD));
-        let login = |password: &str| Action::Message {
-            service: "shop".into(),
-            run: Invocation {
-                command: "LOGIN".into(),
-                args: vec!["user:a".into(), password.into()],
-            },
-        };
-        assert_eq!(example(false, ["a", "b"].map(login)).new, WITHHELD);
+        assert_eq!(example(false, messages("shop", "login")).new, WITHHELD);
+    }
+
+    #[test]
+    fn the_arguments_of_a_message_are_shown_only_if_it_stays_in_the_service() {
+        let own = example(false, messages("shop", "GREET")).new;
+        assert_eq!(own, "message to shop: GREET user:a b");
+        assert_eq!(example(false, messages("bank", "GREET")).new, WITHHELD);
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn of(
         old: difference.shadow.clone(),
         new: difference.running.clone(),
     };
-    if guard.is_sensitive(&log.name) {
+    if guard.sensitive().has(&log.name) {
         return example;
     }
     example.call = match &log.input {
@@ -48,7 +48,7 @@ fn contents(guard: &Guard, progress: &Progress) -> Vec<Vec<u8>> {
     match &progress.step {
         Step::Waiting(calls) => contents.extend(calls.iter().flat_map(|call| match call {
             // This node may not know which commands of another service are sensitive.
-            Call::Command(one) if one.service.is_none() && !guard.is_sensitive(&one.command) => {
+            Call::Command(one) if one.service.is_none() && !guard.sensitive().has(&one.command) => {
                 one.args.clone()
             }
             _ => Vec::new(),

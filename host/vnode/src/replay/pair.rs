@@ -12,13 +12,14 @@ use vnode_ring::rollout::guard::{Distance, Example};
 use vnode_wasm::{Guest, Refusal};
 
 use super::{RERUNS, Replay};
-use crate::outcome::{Outcome, Sample};
+use crate::outcome::{Outcome, Sample, SensitiveCommands};
 
 /// The serving version, and the one that is to replace it.
 pub struct Pair {
     old: Arc<Guest>,
     new: Arc<Guest>,
     additions: Additions,
+    sensitive: SensitiveCommands,
 }
 
 /// How two versions' results for a recorded command compare.
@@ -37,10 +38,12 @@ impl Pair {
     pub fn new(old: Arc<Guest>, new: Arc<Guest>) -> Pair {
         let [from, to] = [&old, &new].map(|one| (&**one.descriptor(), one.manifest()));
         let additions = Evolution::of(from, to).additions;
+        let sensitive = SensitiveCommands::of([&old, &new]);
         Pair {
             old,
             new,
             additions,
+            sensitive,
         }
     }
 
@@ -56,12 +59,6 @@ impl Pair {
             };
             !shared::is_command(name) && takes(&self.old) && takes(&self.new)
         })
-    }
-
-    fn is_sensitive(&self, command: &str) -> bool {
-        let name = command.to_ascii_uppercase();
-        let mut guests = [&self.old, &self.new].into_iter();
-        guests.any(|guest| guest.manifest().policy(&name).is_sensitive)
     }
 }
 
@@ -93,9 +90,10 @@ impl Replay {
             name: &lead.command,
             key: lead.args.first().map_or(&[][..], Vec::as_slice),
             args: lead.args.iter().map(Vec::as_slice).collect(),
-            is_sensitive: (call.commands.iter()).any(|one| pair.is_sensitive(&one.command)),
+            is_sensitive: (call.commands.iter()).any(|one| pair.sensitive.has(&one.command)),
         };
-        let (_, example) = sample.describe([&old, &new], |name| pair.is_sensitive(name));
+        let service = &self.state()?.placement().service;
+        let (_, example) = sample.describe([&old, &new], service, &pair.sensitive);
         Ok(Compared::Differs(example))
     }
 

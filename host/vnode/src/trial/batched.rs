@@ -129,7 +129,7 @@ fn examine(
         name: &spec.name,
         key: first_key(spec, request),
         args: (1..words.len()).map(|at| words.get(at)).collect(),
-        is_sensitive: guard.is_sensitive(&spec.name),
+        is_sensitive: guard.sensitive().has(&spec.name),
     };
     let command = (request.command, &sample);
     judge(runner, guard, (command, &mismatch), budget, repeat).then_some(())

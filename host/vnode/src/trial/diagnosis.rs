@@ -37,7 +37,7 @@ pub(super) fn judge(
         }),
     };
     match cause {
-        Some(Cause::Versions) => record(guard, command, mismatch),
+        Some(Cause::Versions) => record(runner, guard, command, mismatch),
         Some(Cause::Nondeterminism(noise)) => {
             guard.tolerate(number, noise);
             if noise < Distance::Different {
@@ -75,9 +75,16 @@ fn probe(
 
 /// Records that the two guest versions gave different results for a command. The mismatch counts as
 /// a real difference, rather than as nondeterminism in the guest.
-pub(super) fn record(guard: &Guard, (number, sample): Command<'_>, mismatch: &Mismatch) {
-    let (differences, example) = sample.describe([&mismatch.old, &mismatch.new], |name| {
-        guard.is_sensitive(name)
-    });
+pub(super) fn record(
+    runner: &GuestRunner,
+    guard: &Guard,
+    (number, sample): Command<'_>,
+    mismatch: &Mismatch,
+) {
+    let (outcomes, service) = (
+        [&mismatch.old, &mismatch.new],
+        &runner.service().placement.service,
+    );
+    let (differences, example) = sample.describe(outcomes, service, guard.sensitive());
     guard.differed(number, differences, example);
 }

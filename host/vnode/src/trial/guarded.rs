@@ -326,8 +326,8 @@ pub(super) fn compare_attempts(
                 name: job.command.name,
                 key,
                 args: job.command.args.to_vec(),
-                is_sensitive: guard.is_sensitive(job.command.name)
-                    || specs.any(|spec| guard.is_sensitive(&spec.name)),
+                is_sensitive: guard.sensitive().has(job.command.name)
+                    || specs.any(|spec| guard.sensitive().has(&spec.name)),
             };
             let command = (job.number, &sample);
             let repeat = |instance: &mut Instance, is_new: bool, budget| {
@@ -346,7 +346,7 @@ pub(super) fn compare_attempts(
                 if runner.needs_more_time(&GuestError::Deadline, budget) {
                     return Err(GuestError::Deadline);
                 }
-                record(guard, command, &mismatch);
+                record(runner, guard, command, &mismatch);
             }
         }
     }

@@ -26,7 +26,7 @@ use crate::dry_run;
 use crate::frames::write_frame;
 use crate::guest_version::GuestVersion;
 use crate::job::{Args, Job, command_of};
-use crate::outcome::{self, Outcome, first_key};
+use crate::outcome::{self, Outcome, SensitiveCommands, first_key};
 use crate::request::Request;
 use crate::runner::{GuestRunner, Stopped};
 
@@ -169,7 +169,14 @@ impl Shadow {
             let verdict = compare(Outcome::of_done(running.state(), &done), new.outcome);
             let command = (job.command.name, job.first_key(site.version));
             let versions = [site.version, &*self.comparison.edition];
-            let sample = sample(versions, command, verdict, refused, (took, new.took));
+            let sample = sample(
+                running.state(),
+                versions,
+                command,
+                verdict,
+                refused,
+                (took, new.took),
+            );
             self.comparison
                 .add(sample, (running.memory_bytes(), memory));
         }
@@ -314,6 +321,7 @@ impl Replay<'_> {
         );
         let command = (&*spec.name, first_key(spec, request));
         self.samples.extend(sample(
+            self.running,
             [self.version, self.own],
             command,
             verdict,
@@ -380,8 +388,14 @@ impl Replay<'_> {
                 matches!(new, Answer::Error { .. }),
             );
             let versions = [self.version, self.own];
-            self.samples
-                .extend(sample(versions, command, verdict, refused, times));
+            self.samples.extend(sample(
+                self.running,
+                versions,
+                command,
+                verdict,
+                refused,
+                times,
+            ));
         }
         Ok(true)
     }
@@ -389,6 +403,7 @@ impl Replay<'_> {
 
 /// Builds the record of one comparison, for the command with this name and first key.
 fn sample(
+    state: &VnodeState,
     versions: [&GuestVersion; 2],
     (name, key): (&str, &[u8]),
     verdict: Verdict,
@@ -399,18 +414,16 @@ fn sample(
         Verdict::Unknown => return None,
         Verdict::Same => Vec::new(),
         Verdict::Differs(mismatch) => {
-            let is_sensitive = |command: &str| {
-                let command = command.to_ascii_uppercase();
-                (versions.iter()).any(|one| one.guest.manifest().policy(&command).is_sensitive)
-            };
+            let sensitive = SensitiveCommands::of(versions.map(|one| &*one.guest));
             let call = outcome::Sample {
                 name,
                 key,
                 args: Vec::new(),
-                is_sensitive: is_sensitive(name),
+                is_sensitive: sensitive.has(name),
             };
             // `describe` reports its second outcome as that of the running version.
-            call.describe([&mismatch.new, &mismatch.old], is_sensitive)
+            let outcomes = [&mismatch.new, &mismatch.old];
+            call.describe(outcomes, &state.placement().service, &sensitive)
                 .0
         }
     };
