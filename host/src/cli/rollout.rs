@@ -236,7 +236,12 @@ mod tests {
             let text = rollout_text(&serde_json::from_value(body).unwrap());
             text.lines().last().unwrap().to_owned()
         };
-        for (state, commands) in [("running", 0), ("paused", 0), ("rolled-back", 9)] {
+        for (state, commands) in [
+            ("running", 0),
+            ("paused", 0),
+            ("rolled-back", 9),
+            ("done", 9),
+        ] {
             assert_eq!(
                 gate_line(state, commands, json!({})),
                 format!(
