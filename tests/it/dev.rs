@@ -300,7 +300,7 @@ fn the_nodes_of_host_dev_exit_when_it_is_killed() {
     assert_eq!(client(port).run("INCR a"), Reply::Int(1));
     signal("KILL", &dev.child.id().to_string());
     eventually("the node to free its port", || {
-        std::net::TcpStream::connect(("127.0.0.1", port)).err()
+        TcpStream::connect(("127.0.0.1", port)).err()
     });
 }
 
