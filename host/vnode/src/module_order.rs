@@ -11,10 +11,10 @@ use self::checker::{backward_imports, imports, rank, sources};
 /// modules listed before it.
 const ORDER: &str = "
     args trace spans stats failure request seeds order op caller tag strong replica origin atomic
-    retry runaways excerpt streaks memory_budget procedure_pool
+    retry runaways excerpt outcome streaks memory_budget procedure_pool
     guest_version figures guard comparison service procedure
     dry_run runner rooms transaction tasks backup files index_update history stored_reply
-    rows serial cold job outcome replay touched shared_instances frames trial replication commit
+    rows serial cold job replay touched shared_instances frames trial replication commit
     typed participant contained turn batch admission vnode call compat golden";
 
 #[test]
