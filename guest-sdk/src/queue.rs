@@ -42,14 +42,14 @@ use crate::procedure::Pending;
 /// Defines [queues](mod@crate::queue), and a constant that lists them for
 /// [`App::queues`](crate::app::App::queues).
 ///
-/// The options of `#[queue(…)]` are the methods of [`Limits`](crate::queue::Limits). The function
-/// runs as an internal procedure, at least once for each item. Its name becomes a type with these
-/// functions, whose calls a procedure awaits, a command sends, and a workflow takes as steps:
+/// The options of `#[queue(…)]` are the methods of [`Limits`]. The function runs as an internal
+/// procedure, at least once for each item. Its name becomes a type with these functions, whose
+/// calls a procedure awaits, a command sends, and a workflow takes as steps:
 ///
 /// | Function | Result |
 /// |---|---|
 /// | `push(args…)`, `push_with(options, args…)` | the id of the item |
-/// | `status(id)` | its [`Status`](crate::queue::Status), if it exists |
+/// | `status(id)` | its [`Status`], if it exists |
 /// | `cancel(id)` | false if nothing was left to cancel |
 #[macro_export]
 macro_rules! queues {
