@@ -12,9 +12,9 @@ use tests::resp::{Client, Reply, encode};
 use tests::workload::commands::{End, keys};
 use tests::{Cluster, eventually};
 
-use super::{ReplicaValues, await_no_hints, equal, hints};
+use super::{ReplicaValues, await_no_hints, equal, hints, replicas};
 
-/// The time limit for replicas to converge after all of them have been read once.
+/// The time limit for replicas to converge after the faults stop.
 const HEALED_WITHIN: Duration = Duration::from_secs(30);
 /// The number of keys read in one pipeline.
 const READ_AT_ONCE: usize = 100;
@@ -72,21 +72,14 @@ fn healed(cluster: &Cluster, keys: &[(&'static str, String)]) -> (Convergence, D
     read_all(&mut client, keys);
     passed(&format!("all {} keys are read", keys.len()));
     let mut held: BTreeMap<&str, Vec<ReplicaValues>> = BTreeMap::new();
-    let mut deadline = None;
     loop {
-        let differs = |key: &str| held.get(key).is_none_or(|held| !equal(held));
-        let left = Vec::from_iter(keys.iter().filter(|(_, key)| differs(key)));
-        let replies = call_each(&mut client, &left, |(service, key)| {
-            encode(&["VNODE.REPLICAS", key, "SERVICE", service])
-        });
-        for ((_, key), reply) in left.into_iter().zip(replies) {
-            let replicas = reply.items().into_iter().map(ReplicaValues::of);
-            held.insert(key, replicas.collect());
+        for (service, key) in keys {
+            if held.get(key.as_str()).is_none_or(|held| !equal(held)) {
+                held.insert(key, replicas(&mut client, key, service));
+            }
         }
         let verdict = check_convergence(cluster, &held);
-        // The first pass is not on the clock, because its length depends on the number of keys.
-        let now = Instant::now();
-        let over = now > *deadline.get_or_insert(now + HEALED_WITHIN);
+        let over = begun.elapsed() > HEALED_WITHIN;
         if over || verdict.judgement() == Judgement::Holds {
             for held in held.iter().filter(|(_, held)| !equal(held)).take(10) {
                 println!("differs: {held:?}");
@@ -94,14 +87,6 @@ fn healed(cluster: &Cluster, keys: &[(&'static str, String)]) -> (Convergence, D
             return (verdict, begun.elapsed());
         }
     }
-}
-
-/// Sends one command for each item, in pipelines, and returns the replies in the same order.
-fn call_each<T>(client: &mut Client, items: &[T], command: impl Fn(&T) -> Vec<u8>) -> Vec<Reply> {
-    let pipelines = items.chunks(READ_AT_ONCE);
-    let replies =
-        pipelines.flat_map(|some| client.pipeline(&Vec::from_iter(some.iter().map(&command))));
-    replies.collect()
 }
 
 /// Reads each key from all of its replicas.
@@ -182,13 +167,11 @@ fn check_convergence(cluster: &Cluster, held: &BTreeMap<&str, Vec<ReplicaValues>
 
 /// Reads every key's final value through node 2, because node 1 ran the read repairs.
 fn end(cluster: &Cluster, history: &History) -> End {
-    let (mut client, keys) = (cluster.node(2).client(), keys(history));
-    let replies = call_each(&mut client, &keys, |(service, key)| {
-        encode(&End::command(service, key))
-    });
+    let mut client = cluster.node(2).client();
     let mut end = End::default();
-    for ((service, key), reply) in keys.iter().zip(replies) {
-        end.take(service, key, reply);
+    for (service, key) in keys(history) {
+        let reply = client.call(&End::command(service, &key));
+        end.take(service, &key, reply);
     }
     end
 }
