@@ -12,6 +12,7 @@ use vnode_ring::rollout::guard::{Distance, Example};
 use vnode_wasm::{Guest, Refusal};
 
 use super::{RERUNS, Replay};
+use crate::op::codec::detach_database;
 use crate::outcome::{Outcome, Sample, SensitiveCommands};
 
 /// The serving version, and the one that is to replace it.
@@ -51,8 +52,7 @@ impl Pair {
     /// one of them does not accept.
     fn take(&self, call: &Call) -> bool {
         call.commands.iter().all(|one| {
-            // In a transaction, a database may follow the name.
-            let name = one.command.split(' ').next().unwrap_or_default();
+            let (name, _) = detach_database(&one.command);
             let takes = |guest: &Guest| {
                 let spec = guest.descriptor().command(name);
                 spec.is_some_and(|(_, spec)| spec.takes(one.args.len() + 1))
