@@ -68,7 +68,7 @@ fn report(error: &anyhow::Error, json: bool, output: &mut Output) -> io::Result<
 }
 
 fn run(invocation: &Invocation, output: &mut Output) -> anyhow::Result<Exit> {
-    launcher::watch().context("cannot start a thread")?;
+    launcher::watch()?;
     let Some(config) = invocation.node()? else {
         let exit = invocation.run_command(output)?;
         output.flush()?;

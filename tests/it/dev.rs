@@ -9,7 +9,7 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ExitStatus};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -302,6 +302,23 @@ fn the_nodes_of_host_dev_exit_when_it_is_killed() {
     eventually("the node to free its port", || {
         TcpStream::connect(("127.0.0.1", port)).err()
     });
+}
+
+#[test]
+fn a_program_whose_launcher_has_exited_does_not_start() {
+    let mut launcher = Command::new("cat");
+    let mut launcher = launcher.stdin(Stdio::piped()).spawn().expect("cat starts");
+    let mut docs = command();
+    docs.arg("docs")
+        .env("VNODE_LAUNCHER_PID", launcher.id().to_string());
+    let inherited = finish(&mut docs);
+    assert!(inherited.status.success(), "{}", text(&inherited));
+
+    // Waiting closes the input of `cat`.
+    launcher.wait().expect("cat exits");
+    let orphaned = finish(&mut docs);
+    assert_eq!(orphaned.status.code(), Some(1));
+    assert!(text(&orphaned).contains("the launcher of this program"));
 }
 
 #[test]
