@@ -14,7 +14,7 @@ jobs:
   packages:
     runs-on: ubuntu-24.04
     # Debian has Chromium as an ordinary package, which the check of the first application needs.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 240
     steps:
       - uses: actions/checkout@v4
@@ -22,7 +22,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v4
         with:
-          node-version: 22
+          node-version: 26
       - name: Install Python
         run: apt-get update && apt-get install -y python3-venv
       - name: Build the packages for x86-64 and arm64, install them and run them

@@ -6,18 +6,13 @@ The top level runs at build time, and every instance starts from a snapshot of t
 import gc
 
 from vnode._exports import program
-from vnode._exports.commands import Batch, Service, Vnode
+from vnode._exports.commands import Vnode
 
-__all__ = ["Batch", "Service", "Vnode"]
-
-# componentize-py looks here for the class of each exported interface.
+# Importing these modules registers their classes as the component's exports.
 if "app" in program.FEATURES:
-    from vnode._exports.procedures import App as App
-    from vnode._exports.procedures import Signatures as Signatures
-    from vnode._exports.text import Text as Text
-    from vnode._exports.workflows import Workflows as Workflows
+    from vnode._exports import procedures, text, workflows  # noqa: F401
 if "migration" in program.FEATURES:
-    from vnode._exports.migration import Migration as Migration
+    from vnode._exports import migration  # noqa: F401
 
 with program.building():
     if "source" not in program.FEATURES:

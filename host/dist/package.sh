@@ -125,7 +125,7 @@ npm_binary() {
 
 npm_launcher() {
     install -D -t "$work/vnode-host" host/dist/npm/launcher.js
-    npm_pack vnode-host '"type": "module", "engines": { "node": ">=20" },
+    npm_pack vnode-host '"type": "module", "engines": { "node": ">=26" },
   "bin": { "vnode-host": "launcher.js" },
   "optionalDependencies": {
     "vnode-host-linux-arm64": "'"$version"'", "vnode-host-linux-x64": "'"$version"'"

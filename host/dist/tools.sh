@@ -7,7 +7,7 @@ GLIBC=2.28
 
 install_dist_tools() {
     local venv=$PWD/target/dist-tools
-    local wanted=(cargo-zigbuild==0.24.1 wheel==0.48.0 ziglang==0.15.2)
+    local wanted=(cargo-zigbuild==0.25.1 wheel==0.48.0 ziglang==0.17.1)
     if [ "$(cat "$venv/installed.txt" 2>/dev/null)" != "${wanted[*]}" ]; then
         echo "== installing ${wanted[*]}"
         python3 -m venv "$venv"

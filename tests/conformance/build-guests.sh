@@ -8,7 +8,7 @@
 # means that a registry cannot be reached.
 set -euo pipefail
 
-COMPONENTIZE_PY=0.25.1
+COMPONENTIZE_PY=0.26.0
 WEBSOCKETS=17.4
 
 here=$(cd "$(dirname "$0")" && pwd)

@@ -119,7 +119,7 @@ fn commands_and_admin_routes_share_a_tls_connection() {
     let ca = CertificateDer::from_pem_file(folder.path().join("ca.pem")).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(ca).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crate::tls::provider();
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -178,7 +178,7 @@ fn work(
         let open = connection.take().or_else(|| others.find_map(connect));
         let mut open = open.ok_or(ErrorKind::NotConnected)?;
         let reply = open.attempt(words)?;
-        connection = Some(open).filter(|_| !dice.percent(2));
+        connection = (!dice.percent(2)).then_some(open);
         Ok(reply)
     };
     while !stop.load(Ordering::Relaxed) {

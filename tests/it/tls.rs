@@ -16,6 +16,11 @@ use tempfile::TempDir;
 use tests::resp::{self, Reply};
 use tests::{Node, PATIENCE, Starter, arg, eventually, finish, run, text, tool};
 
+#[expect(deprecated, reason = "ring needs only a C compiler; see build.md")]
+pub(crate) fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
 const KV: &[&str] = &["--vnode", "kv", "--storage", "memory", "--ring-size", "8"];
 
 /// A directory of certificates created by `host tls dev`.
@@ -73,8 +78,7 @@ impl Client {
         roots
             .add(CertificateDer::from_pem_file(ca).unwrap())
             .unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ClientConfig::builder_with_provider(provider)
+        let config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_root_certificates(roots)

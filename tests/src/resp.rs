@@ -62,9 +62,11 @@ impl Reply {
                 .find(|(found, _)| is(found))
                 .map(|(_, value)| value),
             Reply::Array(items) => items
-                .chunks_exact(2)
-                .find(|pair| pair.first().is_some_and(is))
-                .and_then(|pair| pair.last()),
+                .as_chunks::<2>()
+                .0
+                .iter()
+                .find(|[found, _]| is(found))
+                .map(|[_, value]| value),
             other => panic!("not a map: {other:?}"),
         }
     }

@@ -16,7 +16,7 @@ from .project import SDK, SOURCES, Project, files_in, run
 from .table_code import table_code
 from .variables import declared
 
-PACKAGE = "componentize-py==0.25.1"
+PACKAGE = "componentize-py==0.26.0"
 FEATURES = {"app", "fetch", "identity", "migration", "outbound", "table"}
 """The SDK's modules that need a world of world.wit. Older hosts lack those interfaces."""
 
@@ -218,6 +218,5 @@ def _command(project: Project, features: Iterable[str], scratch: str) -> list[st
         *(project.venv / "bin/componentize-py", "--quiet"),
         *("--wit-path", SDK / "wit", "--wit-path", SDK / "world.wit", "--wit-path", world),
         *("--world", "vnode:build/guest"),
-        *("--import-interface-name", "vnode:host/store@0.1.0=store"),
         *("--import-interface-name", "wasi:config/store@0.2.0-rc.1=config"),
     ]

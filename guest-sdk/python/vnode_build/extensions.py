@@ -17,7 +17,7 @@ from .project import Project, run
 _TARGET = "wasm32-wasip2"
 _PYO3_CONFIG = """\
 implementation=CPython
-version=3.14
+version=3.15
 shared=true
 pointer_width=32
 suppress_build_script_link_lines=true

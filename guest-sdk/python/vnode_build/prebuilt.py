@@ -3,7 +3,7 @@
 import os
 from pathlib import Path
 
-SUFFIX = ".cpython-314-wasm32-wasi.so"
+SUFFIX = ".cpython-315-wasm32-wasi.so"
 
 
 def prebuilt() -> dict[tuple[str, str], Path]:

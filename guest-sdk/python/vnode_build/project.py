@@ -113,7 +113,7 @@ class Project:
             return
         command: list[str | Path] = [
             *(self.venv / "bin/python", "-m", "mypy", "--config-file=", "--no-error-summary"),
-            *("--python-version=3.14", "--follow-imports=silent", "--ignore-missing-imports"),
+            *("--python-version=3.15", "--follow-imports=silent", "--ignore-missing-imports"),
             *("--enable-error-code=unused-awaitable", "--disable-error-code=var-annotated"),
             *("--cache-dir", self.venv / "mypy", "--explicit-package-bases", SOURCES),
         ]

@@ -101,7 +101,7 @@ impl Memory {
     /// The key that a row stores, if it belongs to the current database.
     pub(super) fn client_key<'a>(&self, row: &'a [u8]) -> Option<&'a [u8]> {
         let Some(hash) = private_hash(row) else {
-            return Some(row).filter(|_| self.database == 0);
+            return (self.database == 0).then_some(row);
         };
         let rest = row
             .strip_prefix(&*prefix_of(hash))?

@@ -1,6 +1,10 @@
 // Inside the SDK, bytes are strings with one character for each byte. The engine slices, joins and
 // compares strings in native code, whereas a loop over a Uint8Array is interpreted.
 
+// A project's tsconfig.json may name an older `lib`, and it applies to the SDK's sources too.
+/// <reference lib="es2024.string" />
+/// <reference lib="esnext.typedarrays" />
+
 /** Bytes as a string of the characters 0 to 255. */
 export type Binary = string;
 
@@ -8,25 +12,18 @@ export type Binary = string;
 export type Data = string | Uint8Array;
 
 const NOT_ASCII = /[\u0080-\uffff]/;
-const LONE_SURROGATES = /\p{Surrogate}/gu;
 
-// QuickJS has these methods, and Node 20 does not.
-const native = Uint8Array as { fromBase64?: (text: string) => Uint8Array };
-type NativeBytes = Uint8Array & { toBase64?: () => string };
-
-export function fromBytes(bytes: NativeBytes): Binary {
-  if (bytes.toBase64) return atob(bytes.toBase64());
-  return Array.from(bytes, (byte) => String.fromCharCode(byte)).join('');
+export function fromBytes(bytes: Uint8Array): Binary {
+  return atob(bytes.toBase64());
 }
 
 export function toBytes(binary: Binary): Uint8Array {
-  if (native.fromBase64) return native.fromBase64(btoa(binary));
-  return Uint8Array.from(binary, (byte) => byte.charCodeAt(0));
+  return Uint8Array.fromBase64(btoa(binary));
 }
 
 /** Replaces lone surrogates, which have no UTF-8 form. Passing one to the host would trap. */
-export function wellFormed(text: string & { toWellFormed?: () => string }): string {
-  return text.toWellFormed?.() ?? text.replace(LONE_SURROGATES, '\ufffd');
+export function wellFormed(text: string): string {
+  return text.toWellFormed();
 }
 
 // ASCII needs no conversion, but the test for it is the slowest step of a simple command. Most

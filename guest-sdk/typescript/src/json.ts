@@ -23,7 +23,7 @@ export function stringifyExact(value: unknown): string | undefined {
 }
 
 function toBase64(this: Uint8Array): string {
-  return btoa(fromBytes(this));
+  return this.toBase64();
 }
 
 /** Equals `stringifyExact`, and is several times faster for a value that has no `bigint`. */

@@ -11,6 +11,16 @@ import { build } from './build.js';
 import { bundleTests } from './test-bundle.js';
 import { projectVariables } from './variables.js';
 
+const NODE_MIN = 26;
+
+/** npm only warns about `engines`, and an older Node would fail somewhere in the SDK's code. */
+function checkNode() {
+  if (parseInt(process.versions.node) >= NODE_MIN) return;
+  throw new Error(`the SDK needs Node.js ${NODE_MIN} or later, and this is ${process.version}
+  in: ${process.execPath}
+  next: install a newer one from https://nodejs.org`);
+}
+
 /** Runs Node, and exits if it fails. */
 function node(...args) {
   const { status } = spawnSync(process.execPath, args, { stdio: 'inherit' });
@@ -57,6 +67,7 @@ if (!Object.hasOwn(commands, name)) {
   process.exit(2);
 }
 try {
+  checkNode();
   const options = name === 'build' ? BUILD_OPTIONS : {};
   await commands[name](parseArgs({ args: process.argv.slice(3), options }).values);
 } catch (error) {

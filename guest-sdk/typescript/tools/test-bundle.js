@@ -1,5 +1,5 @@
-// Bundles a project's tests, because Node 20 cannot run TypeScript. The guest in them gets the
-// packages and the globals that it has on a node, and the tests keep Node's.
+// Bundles a project's tests, so that the guest in them gets the packages and the globals that it
+// has on a node. The tests keep Node's.
 
 import { existsSync } from 'node:fs';
 import { readFile, writeFile } from 'node:fs/promises';

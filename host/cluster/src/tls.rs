@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
@@ -40,6 +40,12 @@ use crate::stream::{self, HandshakeError, Session};
 pub use self::clients::{ClientTls, HANDSHAKE_BYTE};
 pub use self::expiry::Expiry;
 pub use self::reload::Reload;
+
+/// The cryptography for TLS. rustls deprecates ring because it has no post-quantum key exchange.
+#[expect(deprecated, reason = "ring needs only a C compiler; see build.md")]
+pub fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
 
 /// The name of the file with the cluster's CA certificates. It contains both the old and the new CA
 /// during a rotation.
@@ -186,7 +192,7 @@ impl Reload for Tls {
 
 impl Loaded {
     fn read(files: Files, node: &NodeName) -> Result<Loaded, TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = provider();
         let algorithms = provider.signature_verification_algorithms;
         let authorities = files.authorities()?;
         let roots = Arc::new(files.roots(&authorities)?);

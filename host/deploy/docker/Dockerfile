@@ -1,5 +1,5 @@
 # Build in the repository's root: docker build -f host/deploy/docker/Dockerfile -t vnode-host .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 RUN rustup target add wasm32-wasip2
 WORKDIR /src
 COPY . .

@@ -151,6 +151,7 @@ mod tests {
         let mut roots = RootCertStore::empty();
         roots.add(own.cert.der().clone()).unwrap();
         let key = own.signing_key.serialize_der().try_into().unwrap();
+        #[expect(deprecated, reason = "ring needs only a C compiler; see build.md")]
         let mut tls =
             ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
                 .with_safe_default_protocol_versions()

@@ -43,6 +43,7 @@ pub(crate) fn system_roots() -> Vec<CertificateDer<'static>> {
 }
 
 pub(crate) fn trusting(roots: RootCertStore) -> Result<Negotiator, rustls::Error> {
+    #[expect(deprecated, reason = "ring needs only a C compiler; see build.md")]
     let tls = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)

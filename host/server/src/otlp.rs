@@ -122,7 +122,7 @@ struct Client {
 
 impl Client {
     fn new() -> Client {
-        let ring = tokio_rustls::rustls::crypto::ring::default_provider().into();
+        let ring = vnode_cluster::tls::provider();
         let tls = TlsConfig::builder().unversioned_rustls_crypto_provider(ring);
         let config = Agent::config_builder()
             .tls_config(tls.build())

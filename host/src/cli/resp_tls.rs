@@ -20,7 +20,7 @@ pub(super) fn config(client: &Client) -> anyhow::Result<Option<Arc<ClientConfig>
     }
     let uri: ureq::http::Uri = client.endpoint().parse()?;
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = vnode_cluster::tls::provider();
     let roots = Arc::new(roots(client.ca_file())?);
     let verifier = MemberVerifier {
         standard: WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider))

@@ -23,7 +23,7 @@ pub(super) fn tls_config(file: Option<&Path>) -> Result<TlsConfig, CaFileError> 
         None => RootCerts::WebPki,
         Some(file) => read_ca(file)?.into(),
     };
-    let ring = rustls::crypto::ring::default_provider().into();
+    let ring = vnode_cluster::tls::provider();
     let config = TlsConfig::builder().unversioned_rustls_crypto_provider(ring);
     Ok(config.root_certs(roots).build())
 }

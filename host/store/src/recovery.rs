@@ -196,7 +196,7 @@ pub(super) fn delete(
             // the retry will not find this file again. The subtraction saturates, because a file
             // left by a crash may be longer than its counted size.
             let left = |bytes: u64| Some(bytes.saturating_sub(freed));
-            let _ = file_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, left);
+            let _ = file_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, left);
         }
     }
     sync_directory(directory)

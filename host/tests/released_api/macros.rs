@@ -27,7 +27,9 @@ macro_rules! open_structs {
     ($($type:path { $($field:ident)+ })+) => {
         $(const _: () = {
             use $type as Struct;
-            fn _fields(Struct { $($field: _,)+ .. }: &Struct) {}
+            fn _fields(value: &Struct) {
+                $(let _ = &value.$field;)+
+            }
         };)+
     };
 }

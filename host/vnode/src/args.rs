@@ -15,7 +15,7 @@ use vnode_protocol::trace_context::TraceContext;
 pub struct CommandArgs {
     buffer: Bytes,
     /// Stores up to four argument ranges inline, which covers most commands.
-    ranges: SmallVec<[Range<u32>; 4]>,
+    ranges: SmallVec<Range<u32>, 4>,
     caller: Option<Arc<str>>,
     extras: Option<Box<Extras>>,
 }

@@ -238,8 +238,8 @@ impl Cold {
         };
         let placement = &site.service.placement;
         let actor = covers_tag.then(|| replica.actor());
-        let mut groups: SmallVec<[u64; 8]> = SmallVec::new();
-        let mut loads: SmallVec<[(u64, IsDone); 2]> = SmallVec::new();
+        let mut groups: SmallVec<u64, 8> = SmallVec::new();
+        let mut loads: SmallVec<(u64, IsDone), 2> = SmallVec::new();
         let is_loading = !earlier.is_empty() || next.is_some();
         visit_needs(request, (site, replica), actor, |need, replica| {
             groups.push(placement.atomic_group(need.hash()));

@@ -22,7 +22,7 @@ use crate::stored_reply::StoredReply;
 use crate::transaction::{self, Step};
 
 /// The arguments of a command, as the typed interface takes them.
-pub(crate) type Args<'a> = SmallVec<[&'a [u8]; 8]>;
+pub(crate) type Args<'a> = SmallVec<&'a [u8], 8>;
 
 /// Converts a request to a command for the guest's typed interface; `None` if `version` lacks the
 /// command.
@@ -204,11 +204,7 @@ impl<'a> Job<'a> {
     }
 
     /// The role of each of the job's calls under a guard. `version` is the new one.
-    pub(crate) fn roles(
-        &self,
-        guard: &Guard,
-        version: &GuestVersion,
-    ) -> SmallVec<[guard::Role; 8]> {
+    pub(crate) fn roles(&self, guard: &Guard, version: &GuestVersion) -> SmallVec<guard::Role, 8> {
         let command = |number| (number, version.command(number));
         let steps = self.steps.unwrap_or_default().iter().flat_map(|step| {
             (step.calls.iter()).map(|call| guard.role_of_call(command(step.number), &call.args))

@@ -33,7 +33,7 @@ pub enum Fetched<'a> {
 }
 
 /// Decodes a replica's reply to a fetch, one entry per key. `None` if it is an error or malformed.
-pub fn fetched(answer: &[u8], keys: usize) -> Option<SmallVec<[Fetched<'_>; 8]>> {
+pub fn fetched(answer: &[u8], keys: usize) -> Option<SmallVec<Fetched<'_>, 8>> {
     let (all, rest) = split_fetched(answer, keys)?;
     rest.is_empty().then_some(all)
 }
@@ -45,7 +45,7 @@ pub fn fetched_tags(answer: &[u8], keys: usize) -> impl Iterator<Item = u64> {
 }
 
 /// Splits the reply to a fetch into its per-key entries and the remaining bytes.
-pub fn split_fetched(answer: &[u8], keys: usize) -> Option<(SmallVec<[Fetched<'_>; 8]>, &[u8])> {
+pub fn split_fetched(answer: &[u8], keys: usize) -> Option<(SmallVec<Fetched<'_>, 8>, &[u8])> {
     let mut rest = is_done(answer)?;
     let mut all = SmallVec::with_capacity(keys);
     for _ in 0..keys {

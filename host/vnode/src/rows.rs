@@ -35,7 +35,7 @@ const PAGE_BYTES: usize = 64 * 1024;
 /// digests.
 const ANSWER_BYTES: usize = 128;
 
-type Answer = SmallVec<[u8; ANSWER_BYTES]>;
+type Answer = SmallVec<u8, ANSWER_BYTES>;
 
 /// Serves a [`ReplicaRead`] or [`ReplicaWrite`]. If the request is a merge, the merges that follow
 /// it in `mailbox` are served with it.
@@ -101,14 +101,14 @@ fn answer(
                 .as_ref()
                 .map(|_| &**runner.version().version());
             let incomplete = runner.service().gaps.contains(runner.partition(), range);
-            out.extend_from_slice(&fetch_header(version, incomplete));
+            out.extend_from_slice_copy(&fetch_header(version, incomplete));
             fetch(runner.try_replica()?, digests, out)?;
         }
         ReplicaRead::Page { cursor } => {
             let (rows, next) = runner.try_replica()?.page(cursor, PAGE_BYTES)?;
-            out.extend_from_slice(DONE);
+            out.extend_from_slice_copy(DONE);
             write_counted(&next, out);
-            out.extend_from_slice(rows.as_bytes());
+            out.extend_from_slice_copy(rows.as_bytes());
         }
         ReplicaRead::Leaves { root } => {
             let mut bytes = DONE.to_vec();
@@ -145,7 +145,7 @@ fn fetch(
     for pair in digests.rows() {
         let (row, digest) = pair?;
         match replica.compare(row, digest)? {
-            Compared::Same => out.extend_from_slice(&SAME.to_le_bytes()),
+            Compared::Same => out.extend_from_slice_copy(&SAME.to_le_bytes()),
             Compared::Nothing => write_counted(&[], out),
             Compared::Other(object) => write_counted(object, out),
         }
@@ -158,7 +158,7 @@ fn fetch(
 
 /// Appends the next cursor, and then the digest and position of each row.
 fn write_listing((rows, next): (Digests, Vec<u8>), out: &mut Answer) {
-    out.extend_from_slice(DONE);
+    out.extend_from_slice_copy(DONE);
     write_counted(&next, out);
     for (place, digest) in rows {
         out.extend(digest.to_le_bytes());
@@ -169,8 +169,8 @@ fn write_listing((rows, next): (Digests, Vec<u8>), out: &mut Answer) {
 /// Appends the length of `bytes` (u32, little-endian) and then the bytes. The store's limits ensure
 /// that the length fits.
 fn write_counted(bytes: &[u8], out: &mut Answer) {
-    out.extend_from_slice(&u32::try_from(bytes.len()).unwrap_or(0).to_le_bytes());
-    out.extend_from_slice(bytes);
+    out.extend_from_slice_copy(&u32::try_from(bytes.len()).unwrap_or(0).to_le_bytes());
+    out.extend_from_slice_copy(bytes);
 }
 
 /// Merges the objects in `first`, and those in the merge requests at the front of the mailbox, in
@@ -182,8 +182,8 @@ fn merge(
     replies: &mut Replies,
 ) {
     runner.service().note_activity();
-    let mut merged: SmallVec<[(ReplyTo, bool, bool); 8]> = SmallVec::new();
-    let mut hashes: SmallVec<[u64; 32]> = SmallVec::new();
+    let mut merged: SmallVec<(ReplyTo, bool, bool), 8> = SmallVec::new();
+    let mut hashes: SmallVec<u64, 32> = SmallVec::new();
     let (mut bulk, mut bytes) = (false, 0);
     let Some(state) = runner.state() else {
         return replies.fail(first.reply_to, &Failure::Draining);
@@ -255,7 +255,7 @@ fn merge(
 fn stage(
     state: &mut VnodeState,
     mut rows: Changes<'_>,
-    hashes: &mut SmallVec<[u64; 32]>,
+    hashes: &mut SmallVec<u64, 32>,
 ) -> Result<(), Refusal> {
     for change in rows.by_ref() {
         if let Some(object) = change.object {
@@ -274,7 +274,7 @@ pub(crate) fn digests(
     runner: &mut GuestRunner,
     request: &Request,
     covers_tag: bool,
-) -> Result<(SmallVec<[Held; 1]>, Option<TagDigest>), Failure> {
+) -> Result<(SmallVec<Held, 1>, Option<TagDigest>), Failure> {
     let (site, replica) = runner.split();
     let (replica, mut held) = (replica.ok_or(Failure::Draining)?, SmallVec::new());
     for row in site.declared_rows(request) {

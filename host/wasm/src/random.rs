@@ -51,9 +51,9 @@ pub fn seed(id: u64) -> u64 {
 #[doc(hidden)]
 pub fn secret_seed(id: u64) -> [u8; 32] {
     let mut secret = [0; 32];
-    for (part, nth) in secret.chunks_exact_mut(8).zip(0_u64..) {
+    for (part, nth) in secret.as_chunks_mut().0.iter_mut().zip(0_u64..) {
         let input = u128::from(id) << 64 | u128::from(nth);
-        part.copy_from_slice(&KEYS.procedures.hash(&input.to_le_bytes()).to_le_bytes());
+        *part = KEYS.procedures.hash(&input.to_le_bytes()).to_le_bytes();
     }
     secret
 }

@@ -100,7 +100,7 @@ fn every_order_ends_with_exact_stock_and_one_key_through_a_kill_a_join_and_a_rol
     let mut during = |until: usize, fault: fn(&mut Example, &dyn Fn())| {
         let has_failed = AtomicBool::new(false);
         let take = || {
-            next.fetch_update(Relaxed, Relaxed, |order| {
+            next.try_update(Relaxed, Relaxed, |order| {
                 (order < until).then_some(order + 1)
             })
         };

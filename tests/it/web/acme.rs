@@ -93,7 +93,10 @@ impl Pebble {
         let root = || CertificateDer::from_pem_slice(&finish(&mut curl).stdout).ok();
         let mut roots = RootCertStore::empty();
         roots.add(eventually("Pebble to start", root)).unwrap();
-        let client = ClientConfig::builder().with_root_certificates(roots);
+        let client = ClientConfig::builder_with_provider(crate::tls::provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots);
         let client = Arc::new(client.with_no_client_auth());
         Some(Pebble {
             folder,
@@ -126,7 +129,10 @@ impl Pebble {
         let window = json!({"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"});
         let chain = vec![CertificateDer::from_pem_file(tls.join("tls.crt")).unwrap()];
         let key = PrivateKeyDer::from_pem_file(tls.join("tls.key")).unwrap();
-        let config = ServerConfig::builder().with_no_client_auth();
+        let config = ServerConfig::builder_with_provider(crate::tls::provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth();
         let config = Arc::new(config.with_single_cert(chain, key).unwrap());
         let (asked, identifiers) = mpsc::channel();
         thread::spawn(move || {

@@ -3,10 +3,10 @@
 from functools import cache
 
 from componentize_py_types import Err
-from wit_world import exports
-from wit_world.exports import service as wit_service
-from wit_world.exports import vnode as wit
-from wit_world.imports import types
+from wit.exports.vnode import host_v0_1 as exports
+from wit.exports.vnode.host_v0_1 import service as wit_service
+from wit.exports.vnode.host_v0_1 import vnode as wit
+from wit.imports.vnode.host_v0_1 import types
 
 from .. import _batch, _typed
 from .._command import Command
@@ -34,6 +34,7 @@ def _spec(command: Command) -> wit.CommandSpec:
     )
 
 
+@exports.vnode.guest
 class Vnode(exports.Vnode):
     def describe(self) -> wit.Descriptor:
         return wit.Descriptor(
@@ -63,6 +64,7 @@ class Vnode(exports.Vnode):
         return values[0]
 
 
+@exports.batch.guest
 class Batch(exports.Batch):
     def serves_any(self) -> bool:
         return True
@@ -71,6 +73,7 @@ class Batch(exports.Batch):
         return _batch.handle(_commands(), frames)
 
 
+@exports.service.guest
 class Service(exports.Service):
     def default_consistency(self) -> wit_service.Consistency:
         return wit_service.Consistency[service().consistency.upper()]

@@ -1,14 +1,15 @@
 """The interface `migration`."""
 
 from componentize_py_types import Err
-from wit_world import exports
-from wit_world.exports import migration as wit
+from wit.exports.vnode import host_v0_1 as exports
+from wit.exports.vnode.host_v0_1 import migration as wit
 
 from .._failure import as_error
 from ..migration import convert
 from .program import service
 
 
+@exports.migration.guest
 class Migration(exports.Migration):
     def migrate(self, written: int, wanted: int, rows: list[wit.Row]) -> list[bytes]:
         guest = service()

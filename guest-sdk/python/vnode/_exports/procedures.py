@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any, TypeAlias
 
-from wit_world import exports
-from wit_world.exports import app as wit
-from wit_world.exports import signatures as wit_signatures
-from wit_world.imports import request, usage
+from wit.exports.vnode import host_v0_1 as exports
+from wit.exports.vnode.host_v0_1 import app as wit
+from wit.exports.vnode.host_v0_1 import signatures as wit_signatures
+from wit.imports.vnode.host_v0_1 import request, usage
 
 from .. import _json, app
 from .._calls import CommandCall, HostCall, ProcedureRun
@@ -23,9 +23,9 @@ from .program import FEATURES, service
 from .request import SentRequest
 
 if "fetch" in FEATURES:
-    from wit_world.imports import operations
+    from wit.imports.vnode.host_v0_1 import operations
 if "blocking" in FEATURES:
-    from wit_world.imports import blocking
+    from wit.imports.vnode.host_v0_1 import blocking
 
     from .. import _ambient, _blocking
 
@@ -52,6 +52,7 @@ def application() -> app.App:
     return found if isinstance(found, app.App) else app.App(found.name, version=found.version)
 
 
+@exports.app.guest
 class App(exports.App):
     def describe_app(self) -> wit.Manifest:
         usage.declare()
@@ -182,6 +183,7 @@ def _call(call: HostCall, wit: Any) -> Any:
             return wit.Call_VerifyHmac(call.args)
 
 
+@exports.signatures.guest
 class Signatures(exports.Signatures):
     def describe_types(self) -> wit_signatures.Description:
         calls, definitions = describe(application())

@@ -3,7 +3,7 @@
 from _json import encode_basestring_ascii, make_encoder
 from typing import Any
 
-from wit_world import exports
+from wit.exports.vnode import host_v0_1 as exports
 
 from .. import _runtime, _typed
 from .._calls import CommandCall, HostCall
@@ -21,6 +21,7 @@ _SEPARATOR = "\x1f"
 _encode = make_encoder(None, str, encode_basestring_ascii, None, ":", ",", False, False, False)
 
 
+@exports.text.guest
 class Text(exports.Text):
     def handle(self, command: str) -> str:
         name, now_ms, seed, *args = command.split(_SEPARATOR)

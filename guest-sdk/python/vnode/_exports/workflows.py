@@ -1,8 +1,8 @@
 """The interface `workflows`."""
 
-from wit_world import exports
-from wit_world.exports import workflows as wit
-from wit_world.imports import request
+from wit.exports.vnode import host_v0_1 as exports
+from wit.exports.vnode.host_v0_1 import workflows as wit
+from wit.imports.vnode.host_v0_1 import request
 
 from .._calls import CommandCall
 from .._failure import as_error
@@ -16,6 +16,7 @@ from .procedures import application
 _replay: Replay | None = None
 
 
+@exports.workflows.guest
 class Workflows(exports.Workflows):
     def describe_workflows(self) -> list[wit.Declaration]:
         declared = [(one.signature, one.retention_ms) for one in application().workflows.values()]

@@ -18,7 +18,7 @@ function isOfOwnZod(schema: object): schema is $ZodType {
 const CHEAPER: [RegExp, string][] = [
   [/^if \(!Number\.isSafeInteger\((v\d+)\)\) return INVALID;$/gm, 'if (($1 | 0) !== $1) $&'],
   [
-    /^if \(typeof (v\d+) !== "number" \|\| !Number\.isFinite\(\1\)\) return INVALID;$/gm,
+    /^if \(!Number\.isFinite\((v\d+)\)\) return INVALID;$/gm,
     'if (typeof $1 !== "number" || $1 - $1 !== 0) return INVALID;',
   ],
   [/ \|\| Array\.isArray\((\w+)\)\)/g, ' || ($1.length !== undefined && Array.isArray($1)))'],

@@ -1,6 +1,6 @@
 // The standard `CryptoKey`, and what an algorithm of `crypto.subtle` provides.
 
-import { fromBytes, toBytes } from '../binary.ts';
+import { toBytes } from '../binary.ts';
 import type { Material } from './native.ts';
 
 export type { Material };
@@ -94,7 +94,7 @@ export function countOf(given: unknown, what: string): number {
 }
 
 export function toBase64Url(bytes: Bytes): string {
-  return btoa(fromBytes(bytes)).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');
+  return bytes.toBase64({ alphabet: 'base64url', omitPadding: true });
 }
 
 export function fromBase64Url(text: string): Bytes {

@@ -63,9 +63,9 @@ export class DateTimeFormat {
     const [calendar, numberingSystem] = lookUp('locale', locale)!;
     if (calendar !== 'gregory') lacking(`the ${calendar} calendar; use ${locale}-u-ca-gregory`);
     choice(options, 'numberingSystem', [numberingSystem]);
+    this.#zone = zoneOf(`${(options.timeZone as string | undefined) ?? 'UTC'}`);
     this.#fields = requested(options, locale, defaults);
     this.#fields.calendar = choice(options, 'calendar', [calendar, 'iso8601']) ?? calendar;
-    this.#zone = zoneOf(`${(options.timeZone as string | undefined) ?? 'UTC'}`);
     const [first, second] = (this.#patterns = patternsOf(locale, this.#fields));
     this.#tokens = first![0].replace('{time}', second?.[0] ?? '').split(/[{}]/);
     this.#names = new Map(this.#patterns.flatMap(([, names]) => names));

@@ -24,10 +24,8 @@ export function intlMembers(source: Source, modules: Module[]): Members[] {
     const apply = (_: unknown, __: unknown, args: never[]) => new type(...args);
     if (!('supportedLocalesOf' in type)) Object.assign(type, { supportedLocalesOf });
     Intl[name] = new Proxy(type, { apply });
-    Object.defineProperties(type.prototype, {
-      constructor: { value: Intl[name] },
-      [Symbol.toStringTag]: { value: `Intl.${name}` },
-    });
+    Object.defineProperty(type.prototype, 'constructor', { value: Intl[name] });
+    Object.defineProperty(type.prototype, Symbol.toStringTag, { value: `Intl.${name}` });
   }
   for (const { members } of modules) Object.assign(Intl, members);
   const global: Members[] = Object.keys(Intl).length > 1 ? [[globalThis, { Intl }]] : [];

@@ -81,7 +81,9 @@ for (const name of ['ascii', 'base64', 'base64url', 'hex', 'latin1', 'ucs2', 'ut
 export const isAscii = (bytes: unknown) => !/[\x80-\xff]/.test(fromBytes(viewOf(bytes)));
 export const isUtf8 = (bytes: unknown) => toText(fromBytes(viewOf(bytes))) !== undefined;
 
-export const { INSPECT_MAX_BYTES, kMaxLength, SlowBuffer } = base as unknown as typeof Node;
+export const { INSPECT_MAX_BYTES, kMaxLength } = base as unknown as typeof Node;
+// Node no longer has this, but older packages still use it.
+export const { SlowBuffer } = base as unknown as { SlowBuffer: (size: number) => Uint8Array };
 export const kStringMaxLength = 2 ** 30 - 1;
 export const constants = { MAX_LENGTH: kMaxLength, MAX_STRING_LENGTH: kStringMaxLength };
 export const { atob, btoa } = globalThis;

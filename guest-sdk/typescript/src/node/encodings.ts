@@ -8,10 +8,6 @@ export interface Encoding {
   decode(bytes: Uint8Array): string;
 }
 
-// QuickJS has these methods, and Node 20 does not.
-const native = Uint8Array as { fromHex?: (text: string) => Uint8Array };
-type NativeBytes = Uint8Array & { toHex?: () => string; toBase64?: () => string };
-
 const lowByte = (unit: string) => String.fromCharCode(unit.charCodeAt(0) & 0xff);
 const toLatin1 = (text: string): Binary => text.replace(/[\u0100-\uffff]/g, lowByte);
 
@@ -35,24 +31,21 @@ const base64: Encoding = {
     const whole = digits.length % 4 === 1 ? digits.slice(0, -1) : digits;
     return toBytes(atob(whole.replaceAll('-', '+').replaceAll('_', '/')));
   },
-  decode: (bytes: NativeBytes) => bytes.toBase64?.() ?? btoa(fromBytes(bytes)),
+  decode: (bytes) => bytes.toBase64(),
 };
 
 const base64url: Encoding = {
   ...base64,
-  decode: (bytes) =>
-    base64.decode(bytes).replaceAll('=', '').replaceAll('+', '-').replaceAll('/', '_'),
+  decode: (bytes) => bytes.toBase64({ alphabet: 'base64url', omitPadding: true }),
 };
 
 const hex: Encoding = {
   /** Ends before the first pair that is not a number. */
   encode(text) {
     const end = `${toLatin1(text)}.`.search(/[^\da-f]/i);
-    const digits = toLatin1(text).slice(0, end - (end % 2));
-    return native.fromHex?.(digits) ?? toBytes(unescape(digits.replace(/../g, '%$&')));
+    return Uint8Array.fromHex(toLatin1(text).slice(0, end - (end % 2)));
   },
-  decode: (bytes: NativeBytes) =>
-    bytes.toHex?.() ?? Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join(''),
+  decode: (bytes) => bytes.toHex(),
 };
 
 /** Keeps the arguments of a call within the engine's limit. */

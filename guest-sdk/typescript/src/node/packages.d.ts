@@ -19,3 +19,11 @@ declare module 'path-browserify' {
 declare module 'string_decoder/lib/string_decoder.js' {
   export { StringDecoder } from 'node:string_decoder';
 }
+
+declare module 'unenv/node/querystring' {
+  export { decode, default, encode, escape, parse, stringify, unescape } from 'node:querystring';
+}
+
+declare module 'unenv/node/url' {
+  export { default } from 'node:url';
+}

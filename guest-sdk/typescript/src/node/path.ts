@@ -16,7 +16,6 @@ export function format(parts: FormatInputPathObject): string {
 const path = { ...base, format, relative, resolve, toNamespacedPath };
 
 export const posix = Object.assign(path, { posix: path });
-// eslint-disable-next-line @typescript-eslint/unbound-method
 export const { basename, dirname, extname, isAbsolute, join, normalize, parse } = path;
 export const { delimiter, sep } = path;
 

@@ -20,7 +20,7 @@ export function promisify(original: Callable & { [CUSTOM]?: Callable }): Callabl
   if (original[CUSTOM]) return original[CUSTOM];
   // `setTimeout` takes its callback first. It is looked up by a string, because naming the global
   // would bundle the timers into every guest that uses this module.
-  if (original === Reflect.get(globalThis, 'setTimeout')) {
+  if (Object.is(original, Reflect.get(globalThis, 'setTimeout'))) {
     return (ms, value) => new Promise((resolve) => original(resolve, ms, value));
   }
   function promisified(this: unknown, ...args: unknown[]) {

@@ -79,9 +79,12 @@ export class Codec {
     this.compresses = /^(Deflate|Gzip)/.test(mode);
     const settings = {
       chunkSize: inRange('chunkSize', options.chunkSize ?? 16384, 64, Infinity),
-      dictionary: options.dictionary,
+      dictionary: options.dictionary ?? new Uint8Array(),
+      // zlib's own hash, so that equal input gives the same bytes with every version of the SDK.
+      legacyHash: true,
       level: inRange('level', options.level ?? -1, -1, 9),
       memLevel: inRange('memLevel', options.memLevel ?? 8, 1, 9),
+      raw: mode.endsWith('Raw'),
       strategy: inRange('strategy', options.strategy ?? 0, 0, 4),
       windowBits: WINDOW_BITS[mode](inRange('windowBits', options.windowBits || 15, 8, 15)),
     };

@@ -26,7 +26,7 @@ function aes(isSealing: boolean, key: Bytes, mode: Mode, data: Bytes): Bytes {
   const create = isSealing ? node.createCipheriv : node.createDecipheriv;
   const start = (name: string, iv: Bytes, authTagLength?: number) =>
     create(name.replace('#', `${key.length * 8}`) as 'aes-128-gcm', key, iv, { authTagLength });
-  const finish = (cipher: node.Cipher | node.Decipher, text = data) => {
+  const finish = (cipher: node.Cipheriv | node.Decipheriv, text = data) => {
     try {
       return Buffer.concat([cipher.update(text), cipher.final()]);
     } catch (error) {
@@ -60,7 +60,7 @@ function rsaKey(material: Material): node.KeyObject {
     name,
     Buffer.from(bytes).toString('base64url'),
   ]);
-  const jwk = { kty: 'RSA', ...Object.fromEntries(texts) } as node.JsonWebKey;
+  const jwk = { kty: 'RSA', ...Object.fromEntries(texts) } as node.webcrypto.JsonWebKey;
   const create = material.d ? node.createPrivateKey : node.createPublicKey;
   const key = create({ key: jwk, format: 'jwk' });
   const bits = key.asymmetricKeyDetails!.modulusLength!;

@@ -97,7 +97,7 @@ export const CURVE_FUNCTIONS: Pick<Native, Names> = {
 
   checkPoint(curve, point) {
     if (![2, 3, 4].includes(point[0]!)) throw new Error('the public key is not a point');
-    return node.ECDH.convertKey(point, NIST[curve]!.name) as Buffer;
+    return node.ECDH.convertKey(point, NIST[curve]!.name);
   },
 
   agree(curve, own, other) {

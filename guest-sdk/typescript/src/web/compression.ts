@@ -11,7 +11,9 @@ const WINDOW_BITS = new Map([['deflate', 15], ['deflate-raw', -15], ['gzip', 31]
 function transformer(Codec: typeof Deflate | typeof Inflate, format: string) {
   const windowBits = WINDOW_BITS.get(format);
   if (!windowBits) throw new TypeError(`use gzip, deflate or deflate-raw, not ${format}`);
-  const codec = new Codec({ windowBits });
+  // zlib's own hash, so that equal input gives the same bytes with every version of the SDK.
+  const options = { windowBits, legacyHash: true };
+  const codec = new Codec(options);
   let hasEnded = false;
   codec.onEnd = (status) => {
     if (status !== 0) throw new TypeError(`the ${format} data is damaged`);

@@ -116,7 +116,7 @@ export const intlProbes: Probes = {
     return [
       [baseName, language, script, region, hourCycle, numeric, Intl.getCanonicalLocales(tag)],
       [locale, locale.maximize(), locale.minimize()].map(String),
-      [Reflect.get(own, 'weekInfo'), (1e4).toLocaleString(own)],
+      [own.getWeekInfo(), (1e4).toLocaleString(own)],
     ];
   },
 

@@ -76,7 +76,7 @@ export function nodeProbes(node: typeof NODE): Probes {
     legacyUrl(dice) {
       const { querystring, url } = node;
       const query = dice.text([...'ab&&==+%', '%41', '%C3%A9', '%FF'], 12);
-      const text = dice.pick('http://u:p@A.example:80', '//h', 'x:', '') + dice.text('/a.?# é');
+      const text = dice.pick('http://u:p@A.example:80/', '//h', 'x:', '') + dice.text('/a.?# é');
       return [
         [querystring.parse(query), querystring.stringify({ a: [dice.text(), 1], b: null })],
         Object.entries(url.parse(text, true)).sort(([a], [b]) => (a < b ? -1 : 1)),
@@ -180,6 +180,8 @@ export function nodeProbes(node: typeof NODE): Probes {
       const packed = dice.below(2) ? Buffer.concat([whole, whole]) : whole.subarray(0, -1);
       const codeOf = (error: { code: string }) => error.code;
       const limit = packed.length > whole.length ? dice.options({ maxOutputLength: [100] }) : {};
+      const dictionary = Buffer.from(`${text}.`);
+      const raw = zlib.deflateRawSync(text, { dictionary });
       const gzip = zlib.createGzip();
       gzip.write(text);
       gzip.flush(() => gzip.end('.'));
@@ -188,6 +190,7 @@ export function nodeProbes(node: typeof NODE): Probes {
         await Promise.resolve().then(() => zlib[unpack](packed, limit).toString()).catch(codeOf),
         await streamed(Readable.from(chunksOf(dice, packed)).pipe(zlib[create]())),
         await streamed(gzip.pipe(zlib.createGunzip())),
+        zlib.inflateRawSync(raw, { dictionary }).toString(),
       ];
     },
 

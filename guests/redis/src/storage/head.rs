@@ -147,7 +147,7 @@ impl Head {
 
     /// The key prefix of the value's pages, if it is a collection that has any.
     pub(super) fn prefix(&self) -> Option<&[u8]> {
-        let body = Some(self.body()).filter(|_| self.kind != Type::String)?;
+        let body = (self.kind != Type::String).then(|| self.body())?;
         Reader(body).bytes().filter(|prefix| !prefix.is_empty())
     }
 

@@ -39,6 +39,7 @@ pub(super) fn open(url: &str, env: &impl Fn(&str) -> Option<String>) -> Result<B
     let prefix = Path::parse(prefix).ok().filter(|_| is_name(bucket));
     let prefix = prefix.ok_or_else(|| unusable("the bucket or the prefix is invalid"))?;
     // Ignore the error, which only means that a TLS crypto provider is already installed.
+    #[expect(deprecated, reason = "ring needs only a C compiler; see build.md")]
     drop(rustls::crypto::ring::default_provider().install_default());
     let timeout = timeout(env)?;
     let builder = configure(env, bucket, timeout)?;

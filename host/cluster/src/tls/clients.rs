@@ -88,7 +88,7 @@ impl Loaded {
             return Err(files.unusable(files.certificate, why, CERTIFICATE_NEXT));
         }
         let key = files.private_key()?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = super::provider();
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .and_then(|builder| {

@@ -161,7 +161,7 @@ pub fn check(resp3: &[u8], limits: &ReplyLimits) -> Result<(), ReplyError> {
         });
     }
     // The number of members still expected by each open aggregate, outermost first.
-    let mut open: SmallVec<[usize; DEPTH_MAX]> = SmallVec::new();
+    let mut open: SmallVec<usize, DEPTH_MAX> = SmallVec::new();
     let mut values = 0;
     let mut rest = resp3;
     loop {

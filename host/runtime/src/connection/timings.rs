@@ -18,7 +18,7 @@ pub(crate) struct Timings {
     /// The batches of commands in flight, oldest first.
     batches: VecDeque<Batch>,
     /// The sequence numbers of the commands that were answered since the last check.
-    answered: SmallVec<[u32; 4]>,
+    answered: SmallVec<u32, 4>,
 }
 
 /// Commands with consecutive sequence numbers that arrived together.
@@ -29,7 +29,7 @@ struct Batch {
     words: CommandArgs,
     /// For each command: the index of its first argument in `words`, its number of arguments
     /// before truncation, and the id of its request.
-    commands: SmallVec<[(u32, u32, u64); 2]>,
+    commands: SmallVec<(u32, u32, u64), 2>,
     unanswered: usize,
 }
 

@@ -29,7 +29,7 @@ tokio::task_local! {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Spent {
     /// The ids of its requests to vnodes.
-    pub(crate) requests: smallvec::SmallVec<[u64; 2]>,
+    pub(crate) requests: smallvec::SmallVec<u64, 2>,
     /// The time in which a procedure took steps.
     pub(crate) procedure: Duration,
     /// Whether a procedure has fetched, streamed or slept. Such a wait does not count as slowness.
@@ -40,7 +40,7 @@ impl Spent {
     /// For a command that was a single request.
     pub(crate) fn on_request(id: u64) -> Spent {
         Spent {
-            requests: smallvec::smallvec![id],
+            requests: [id].into(),
             procedure: Duration::ZERO,
             has_waited: false,
         }

@@ -174,10 +174,8 @@ fn rows_by_range(words: &CommandArgs, size: RingSize) -> Vec<(PartitionId, Comma
 fn keys_by_range(words: &CommandArgs, size: RingSize) -> Vec<(PartitionId, CommandArgs)> {
     let mut parts: BTreeMap<PartitionId, Vec<&[u8]>> = BTreeMap::new();
     let words: Vec<&[u8]> = words.iter().collect();
-    for pair in words.chunks_exact(2) {
-        if let [_, held] = pair
-            && let Some(held) = Held::from_bytes(held)
-        {
+    for pair @ [_, held] in words.as_chunks().0 {
+        if let Some(held) = Held::from_bytes(held) {
             let keys = parts.entry(size.range_of(held.hash)).or_default();
             keys.extend_from_slice(pair);
         }

@@ -44,7 +44,7 @@ pub(super) fn typescript(dir: &Path, purpose: Purpose) -> anyhow::Result<PathBuf
     let name = name_in(dir, Language::Typescript, |text| {
         Ok(serde_json::from_str(text)?)
     })?;
-    let needs = "Node.js, with npm";
+    let needs = "Node.js 26 or later, with npm";
     if !dir.join("node_modules").is_dir() {
         run(
             (dir, purpose),

@@ -71,7 +71,7 @@ pub(super) fn change(change: &EntityChange) -> String {
         Value::Null => {}
         reply => line.push_str(&format!(" -> {}", cell(&plain(reply)))),
     }
-    let source = Some(change.source.clone()).filter(|_| change.version.is_some());
+    let source = change.version.is_some().then(|| change.source.clone());
     let facts = [
         (change
             .transaction

@@ -42,7 +42,7 @@ fn check(store: &mut dyn Store) -> u64 {
 fn write_until_killed(directory: &Path) {
     let (engine, mut store) = open(directory);
     let mut acknowledged = File::create(directory.join("acknowledged")).unwrap();
-    for next in check(&mut *store).. {
+    for next in check(&mut *store)..u64::MAX {
         let mut batch = Batch::new();
         batch.put(key(next, b"k"), &[1; 5000], ADDED).unwrap();
         if let Some(old) = next.checked_sub(WINDOW) {

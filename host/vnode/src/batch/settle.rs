@@ -186,7 +186,7 @@ fn stage_effects(
             return Ok(Some(refusal.into()));
         }
     }
-    let mut last: SmallVec<[_; 2]> = effects
+    let mut last: SmallVec<_, 2> = effects
         .with_lifetimes()
         .filter_map(|(effect, lifetime)| Some((key_of(&effect)?, effect, lifetime)))
         .collect();

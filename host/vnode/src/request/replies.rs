@@ -199,7 +199,7 @@ pub struct Looked {
     /// The command.
     pub request: Box<Request>,
     /// The local digest of each of the command's keys.
-    pub held: SmallVec<[Held; 1]>,
+    pub held: SmallVec<Held, 1>,
 }
 
 /// The coordinating replica's digest of a command's tag.

@@ -113,7 +113,7 @@ impl Databases {
         let number = order.iter().position(|database| *database == current);
         order.swap(first.into(), second.into());
         let is_plain = order.iter().copied().eq((0..=u8::MAX).take(order.len()));
-        let value = Some(order.as_slice()).filter(|_| !is_plain);
+        let value = (!is_plain).then_some(order.as_slice());
         txn.put(&order_key(txn), value, Lifetime::Unlimited)?;
         self.is_swapping = true;
         self.current = *number.and_then(|at| order.get(at)).unwrap_or(&current);
@@ -145,7 +145,7 @@ impl Databases {
         from: Option<&[u8]>,
         every_database: bool,
     ) -> Result<Option<Vec<u8>>, Refusal> {
-        let (mut rows, database) = (Vec::new(), Some(self.current).filter(|_| !every_database));
+        let (mut rows, database) = (Vec::new(), (!every_database).then_some(self.current));
         let next = txn.scan_rows((from, CLEARED_ROWS), (database, false), |row, _| {
             rows.push(row.to_vec())
         })?;

@@ -181,8 +181,8 @@ impl Serving<'_> {
             return Err(Stop::Refused(fault.code.word(), fault.text().into()));
         }
         let mut seed = [0; 32];
-        for part in seed.chunks_exact_mut(8) {
-            part.copy_from_slice(&self.state.random().to_le_bytes());
+        for part in seed.as_chunks_mut().0 {
+            *part = self.state.random().to_le_bytes();
         }
         let retention_ms = self
             .state

@@ -7,8 +7,8 @@ same commands and stored format.
 from typing import List, Optional
 
 from componentize_py_types import Err
-from wit_world import exports
-from wit_world.exports.vnode import (
+from wit.exports.vnode import host_v0_1 as exports
+from wit.exports.vnode.host_v0_1.vnode import (
     Aggregate,
     CommandKind,
     CommandSpec,
@@ -18,9 +18,9 @@ from wit_world.exports.vnode import (
     KeyRange,
     MergePolicy,
 )
-from wit_world.imports import store
-from wit_world.imports.store import Projection
-from wit_world.imports.types import (
+from wit.imports.vnode.host_v0_1 import store
+from wit.imports.vnode.host_v0_1.store import Projection
+from wit.imports.vnode.host_v0_1.types import (
     Command,
     Error,
     Node,
@@ -61,6 +61,7 @@ def refuse(message: str) -> Err:
     return Err(Error("ERR", message))
 
 
+@exports.vnode.guest
 class Vnode(exports.Vnode):
     def describe(self) -> Descriptor:
         return Descriptor(NAME, "1.1.0", 1, 1, MergePolicy.LAST_WRITE, COMMANDS, None, None, None)

@@ -8,7 +8,7 @@ import { callBack, integerOf, type Bytes, type Callback } from './arguments.ts';
 
 const RANGE_MAX = 2 ** 48;
 
-export const getRandomValues = <T extends Uint8Array>(array: T) => crypto.getRandomValues(array);
+export const getRandomValues = (array: Uint8Array<ArrayBuffer>) => crypto.getRandomValues(array);
 export const randomUUID = () => crypto.randomUUID();
 
 export function randomBytes(size: number, done?: Callback<Bytes>) {

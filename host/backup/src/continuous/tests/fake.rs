@@ -111,7 +111,7 @@ impl Source for &RefCell<Fake> {
             corrections: &[],
             rows: rows.as_bytes(),
         };
-        Ok(Some(page.encode()).filter(|_| !fake.interrupts_reads))
+        Ok((!fake.interrupts_reads).then(|| page.encode()))
     }
 
     fn follow(&mut self, service: &str, _: u64) -> Result<(), ClusterError> {
@@ -131,7 +131,7 @@ impl Source for &RefCell<Fake> {
         let mut fake = self.borrow_mut();
         let (now_ms, state) = (fake.now_ms, fake.state.clone());
         fake.cuts.insert(now_ms, state);
-        Ok(Some(now_ms).filter(|_| !fake.fails_cuts))
+        Ok((!fake.fails_cuts).then_some(now_ms))
     }
 
     fn take(&mut self, service: &str) -> Option<Vec<u8>> {

@@ -29,7 +29,7 @@ pub(super) fn plan(
     request: &mut QuorumRequest,
     local: usize,
     holders: &[Holder],
-) -> SmallVec<[SendOptions; REPLICAS]> {
+) -> SmallVec<SendOptions, REPLICAS> {
     let mut options = SmallVec::new();
     let Purpose::Write(written) = &mut request.purpose else {
         return options;

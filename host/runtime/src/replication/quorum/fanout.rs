@@ -141,7 +141,7 @@ pub(super) fn reserve(
     (fetch, request): (&Request, &QuorumRequest),
     holders: &[Holder],
     answering: &[usize],
-) -> SmallVec<[usize; REPLICAS]> {
+) -> SmallVec<usize, REPLICAS> {
     let Purpose::Read(read) = &request.purpose else {
         return SmallVec::new();
     };
@@ -157,7 +157,7 @@ pub(super) fn reserve(
     let lagged = &port.replicator().fanout.lagged;
     let rank = |one: &Holder| (port.is_link_broken(one), lagged.get(&one.node).copied());
     let others = (0..holders.len()).filter(|replica| !answering.contains(replica));
-    let mut others: SmallVec<[usize; REPLICAS]> = others.collect();
+    let mut others: SmallVec<usize, REPLICAS> = others.collect();
     others.sort_by_key(|replica| holders.get(*replica).map(rank));
     let is_enough = |queried: &usize| {
         let replicas = answering.iter().chain(others.iter().take(*queried));

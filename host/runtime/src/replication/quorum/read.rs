@@ -111,7 +111,7 @@ fn quorum_of(port: &impl Port, command: &Request) -> Consistency {
 /// Builds the arguments of the request that fetches keys from another replica. Each key is followed
 /// by its hash and local digest. If `tags` is not empty, a query for their digests comes last.
 fn fetch_args(port: &impl Port, commands: &[Looked], tags: &[TagDigest]) -> CommandArgs {
-    let mut pairs: SmallVec<[_; 16]> = SmallVec::with_capacity(commands.len());
+    let mut pairs: SmallVec<_, 16> = SmallVec::with_capacity(commands.len());
     for Looked { request, held, .. } in commands {
         let spec = port.command_spec(request);
         let positions = spec.map(|spec| spec.key_positions(request.words.len()));
@@ -171,7 +171,7 @@ pub(super) struct Read {
 
 impl Read {
     /// A replica's answer for each key, if it sent a valid one.
-    fn parse(&self, replica: usize) -> Option<SmallVec<[Fetched<'_>; 8]>> {
+    fn parse(&self, replica: usize) -> Option<SmallVec<Fetched<'_>, 8>> {
         let (answers, _) = split_fetched(self.answers.get(replica)?, self.local.len())?;
         Some(answers)
     }

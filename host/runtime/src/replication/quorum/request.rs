@@ -27,7 +27,7 @@ use crate::observe::counters::{ReplicaOutcome, ReplicaRequests};
 
 /// A replica's response. Most are a few bytes: an acknowledgement, or a marker that the digests
 /// match.
-pub(super) type AnswerBytes = SmallVec<[u8; 16]>;
+pub(super) type AnswerBytes = SmallVec<u8, 16>;
 
 /// A replica's answer in one word, for traces and errors: `ok`, `incomplete` or an error code.
 type Status = Cow<'static, str>;
@@ -88,7 +88,7 @@ impl ReplicaAnswer {
         ReplicaAnswer {
             request,
             replica,
-            bytes: AnswerBytes::from_slice(answer),
+            bytes: AnswerBytes::from(answer),
             version: version.map(Arc::from),
         }
     }
@@ -139,7 +139,7 @@ impl Replica {
 pub(super) struct QuorumRequest {
     /// The view at the start of the request. The replicas' node numbers are indexes into this view.
     view: Arc<View>,
-    replicas: SmallVec<[Replica; REPLICAS]>,
+    replicas: SmallVec<Replica, REPLICAS>,
     pub(super) started: Instant,
     deadline: Instant,
     pub(super) collector: Collector,
@@ -262,7 +262,7 @@ impl QuorumRequest {
     /// Recounts the responses towards the quorum, after a replica has changed between owner and
     /// fallback.
     fn recount(&mut self) {
-        let holders: SmallVec<[Holder; REPLICAS]> =
+        let holders: SmallVec<Holder, REPLICAS> =
             self.replicas.iter().map(Replica::counts_as).collect();
         let before = self.collector.clone();
         self.collector = Collector::new(before.quorum(), &holders);
@@ -332,7 +332,7 @@ impl QuorumRequest {
 
     /// Returns the replicas that have not been queried yet, with their positions, and marks them as
     /// queried.
-    pub(super) fn take_reserve(&mut self) -> SmallVec<[(usize, Holder); REPLICAS]> {
+    pub(super) fn take_reserve(&mut self) -> SmallVec<(usize, Holder), REPLICAS> {
         let replicas = self.replicas.iter_mut().enumerate();
         let reserve = replicas.filter_map(|(position, one)| {
             std::mem::take(&mut one.is_reserve).then_some((position, one.holder))
@@ -388,7 +388,7 @@ impl QuorumRequest {
     }
 
     /// Like [`Self::as_read`], but consumes a finished request.
-    pub(super) fn into_read(self) -> Option<(Read, SmallVec<[Holder; REPLICAS]>)> {
+    pub(super) fn into_read(self) -> Option<(Read, SmallVec<Holder, REPLICAS>)> {
         let Purpose::Read(read) = self.purpose else {
             return None;
         };

@@ -139,14 +139,14 @@ impl Replicator {
         let fits_ring = port.fits_ring(request);
         // The target replicas, each with the partition id to put in its request. If the ring has
         // been resized since the request was created, the ids refer to the old ring.
-        let targets: SmallVec<[(Holder, PartitionId); REPLICAS]> = if fits_ring {
+        let targets: SmallVec<(Holder, PartitionId), REPLICAS> = if fits_ring {
             let n = request.consistency.n.into();
             let holders = port.view().holders(request.range, n).iter();
             holders.map(|holder| (*holder, holder.partition)).collect()
         } else {
             port.replicas_after_resize(request).into()
         };
-        let holders: SmallVec<[Holder; REPLICAS]> =
+        let holders: SmallVec<Holder, REPLICAS> =
             targets.iter().map(|(holder, _)| *holder).collect();
         let local = targets.iter().position(|(holder, partition)| {
             port.view().is_here(holder) && *partition == request.partition
@@ -160,7 +160,7 @@ impl Replicator {
         let traced = purpose.is_traced();
         let view = Arc::clone(port.view());
         let mut pending = QuorumRequest::new(view, &holders, quorum, deadline, purpose);
-        let mut skipped: SmallVec<[usize; REPLICAS]> = local.into_iter().collect();
+        let mut skipped: SmallVec<usize, REPLICAS> = local.into_iter().collect();
         for (replica, holder) in holders.iter().enumerate() {
             if fits_ring
                 && Some(replica) != local

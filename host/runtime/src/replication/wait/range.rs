@@ -22,9 +22,9 @@ pub(crate) enum Origin {
 pub(crate) struct RangeWrites {
     /// Each vnode that coordinated a write, with the number of owners that are guaranteed to store
     /// each of its acknowledged writes.
-    origins: SmallVec<[(Origin, usize); 1]>,
+    origins: SmallVec<(Origin, usize), 1>,
     /// The partitions whose owners are known to have all of the connection's writes to this range.
-    confirmed: SmallVec<[PartitionId; 4]>,
+    confirmed: SmallVec<PartitionId, 4>,
 }
 
 impl RangeWrites {

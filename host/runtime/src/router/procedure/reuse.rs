@@ -68,8 +68,7 @@ impl<'a> Reusable<'a> {
             return None;
         }
         let view = runtime.view();
-        let epoch =
-            Some(view.map().epoch()).filter(|_| !is_changing(view.map(), service.name()))?;
+        let epoch = (!is_changing(view.map(), service.name())).then(|| view.map().epoch())?;
         let inputs = (runtime.router.results).inputs(epoch, (target.service, target.command))?;
         let mut call = Reusable {
             runtime,

@@ -168,9 +168,10 @@ fn describe(viewer: &Viewer<'_>, task: &Task, now_ms: u64) -> EntityTask {
         due: task.due_ms.map(|due_ms| time::format(due_ms.max(now_ms))),
         attempts: task.attempts,
         // An error may quote a URL or a response.
-        error: Some(task.error.clone())
-            .filter(|_| viewer.may_deploy())
-            .unwrap_or_default(),
+        error: match viewer.may_deploy() {
+            true => task.error.clone(),
+            false => String::new(),
+        },
     }
 }
 

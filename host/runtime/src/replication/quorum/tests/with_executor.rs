@@ -80,7 +80,7 @@ fn command_fails_if_a_replicas_object_cannot_be_merged() {
             commands: vec![command],
             local: vec![held],
             // The answer contains a one-byte object, which cannot be decoded.
-            answers: vec![AnswerBytes::from_slice(b"+\x01\0\0\0?")],
+            answers: vec![AnswerBytes::from(b"+\x01\0\0\0?")],
             earlier_digests: None,
         };
         let id = start_uncounted(executor.dispatcher(), Instant::now(), Purpose::Read(read));
