@@ -57,6 +57,14 @@ fn wasm_gc_components_compile_unless_guest_gc_is_turned_off() {
 }
 
 #[test]
+fn wasm_features_that_released_hosts_lack_are_rejected() {
+    let wide = "(component (core module (func (param i64) (result i64 i64)
+        (i64.mul_wide_u (local.get 0) (local.get 0)))))";
+    text_refused(wide, &["wide arithmetic"]);
+    text_refused("(component (type (map u8 u8)))", &["map"]);
+}
+
+#[test]
 fn non_wasm_file_is_rejected_as_not_a_component() {
     let not = ["not a WebAssembly component"];
     bytes_refused(b"", &not);

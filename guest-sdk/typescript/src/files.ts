@@ -8,7 +8,7 @@ import type { Request } from './app/request.ts';
 import { Response } from './app/response.ts';
 import { fromBytes, fromText, toBytes, toJson, toTextLossy, wellFormed } from './binary.ts';
 import type { Data } from './binary.ts';
-import { readAll, send, streamOf, type ByteStream } from './web/host-body.ts';
+import { readAll, send, streamOf, type ByteStream, type ReceivedStream } from './web/host-body.ts';
 import { begin, type Operation } from './web/operation.ts';
 
 export interface FileInfo {
@@ -51,7 +51,7 @@ export interface Part {
   /** It is undefined for a field, and empty if the user has chosen no file. */
   filename: string | undefined;
   type: string;
-  body: ByteStream;
+  body: ReceivedStream;
   text(): Promise<string>;
 }
 
@@ -82,7 +82,7 @@ export async function info(id: string): Promise<FileInfo | undefined> {
 export async function open(
   id: string,
   { start, end }: { start?: number; end?: number } = {},
-): Promise<FileInfo & { body: ByteStream }> {
+): Promise<FileInfo & { body: ReceivedStream }> {
   const opening = begin({ name: 'file-open', id, start, end });
   return { ...infoOf(await resultOf(opening)), body: streamOf(opening) };
 }

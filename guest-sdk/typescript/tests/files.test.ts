@@ -59,6 +59,11 @@ test('a signed URL allows one file within its limits until it expires', () => {
   const statuses = [put('four'), put('one', 'a/c'), put('one'), put('one'), put('two')];
   assert.deepEqual(statuses, [413, 415, 201, 201, 409]);
   const copy = node.run(async () => files.put((await files.open(id, { start: 1 })).body));
+  const decoded = node.run(async () => {
+    const text = (await files.open(id)).body.pipeThrough(new TextDecoderStream());
+    return (await text.getReader().read()).value;
+  });
+  assert.equal(decoded, 'one');
   const signed = node.run(() => files.url(copy.id, { expiresInMs: 10 }));
   assert.equal(node.request('GET', signed).text(), 'ne');
   node.advance(10);

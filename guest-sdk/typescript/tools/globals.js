@@ -37,8 +37,9 @@ const INSTALLED = {
 
 /** Node's types declare these. A guest has at most those of `node-globals.js`. */
 export const NODE_GLOBALS = [
-  'BroadcastChannel', 'Buffer', 'MessageChannel', 'MessagePort', 'PerformanceObserver',
-  'WebAssembly', 'WebSocket', 'clearImmediate', 'global', 'navigator', 'process', 'setImmediate',
+  'BroadcastChannel', 'Buffer', 'CloseEvent', 'ErrorEvent', 'MessageChannel', 'MessagePort',
+  'PerformanceObserver', 'QuotaExceededError', 'Temporal', 'URLPattern', 'WebAssembly', 'WebSocket',
+  'clearImmediate', 'global', 'navigator', 'process', 'sessionStorage', 'setImmediate',
 ];
 
 const NAMES = ['TextDecoder', ...TIMER_GLOBALS, ...WEB_GLOBALS, ...Object.values(EXPORTED).flat()];

@@ -104,6 +104,9 @@ impl Engine {
             .wasm_backtrace_details(wasmtime::WasmBacktraceDetails::Enable)
             .wasm_relaxed_simd(false)
             .wasm_memory64(false)
+            // Released hosts lack these, and every member of a cluster must accept the same guests.
+            .wasm_wide_arithmetic(false)
+            .wasm_component_model_map(false)
             .wasm_gc(gc)
             .cranelift_nan_canonicalization(true)
             .concurrency_support(false);

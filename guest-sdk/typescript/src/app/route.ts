@@ -1,5 +1,6 @@
 // Declares a route: a procedure that takes an HTTP request.
 
+import type { ReceivedStream } from '../web/host-body.ts';
 import { COMMANDS, type EntityType } from './entity.ts';
 import { Request, type RawRequest } from './request.ts';
 import { Response } from './response.ts';
@@ -18,10 +19,10 @@ type ErrorParams = 'status' | 'code' | 'message' | 'request_id';
 /** The result of `upload`. */
 export interface Upload {
   maxBytes: number;
-  open(): ReadableStream<Uint8Array>;
+  open(): ReceivedStream;
 }
 
-type Received<Body> = Body extends Returns ? Result<Body> : ReadableStream<Uint8Array>;
+type Received<Body> = Body extends Returns ? Result<Body> : ReceivedStream;
 type AnyResponse = Response | globalThis.Response;
 
 /** Sends streamed and standard responses. It is bundled only if the guest can create those. */

@@ -10,6 +10,8 @@ import { abort, activeRun, begin, idOf, type Handle } from './operation.ts';
 import { byteStream, isDisturbed, markConsumed, streams } from './streams.ts';
 
 export type ByteStream = ReadableStream<Uint8Array>;
+/** The narrower type that `pipeThrough` needs for a `TextDecoderStream`, for example. */
+export type ReceivedStream = ReadableStream<Uint8Array<ArrayBuffer>>;
 
 interface HostBody extends Handle {
   /** The abort signal of the fetch that this body belongs to. */
@@ -28,9 +30,9 @@ async function read(body: HostBody, all: boolean): Promise<Uint8Array> {
   }
 }
 
-export function streamOf(body: HostBody): ByteStream {
+export function streamOf(body: HostBody): ReceivedStream {
   const next = () => read(body, false).then((chunk) => (chunk.length > 0 ? chunk : undefined));
-  const stream = byteStream(next, () => abort(body));
+  const stream = byteStream(next, () => abort(body)) as ReceivedStream;
   hostBodies.set(stream, body);
   return stream;
 }

@@ -116,7 +116,7 @@ export const intlProbes: Probes = {
     return [
       [baseName, language, script, region, hourCycle, numeric, Intl.getCanonicalLocales(tag)],
       [locale, locale.maximize(), locale.minimize()].map(String),
-      [own.getWeekInfo(), (1e4).toLocaleString(own)],
+      [(own as Intl.Locale & { getWeekInfo(): unknown }).getWeekInfo(), (1e4).toLocaleString(own)],
     ];
   },
 

@@ -5,7 +5,7 @@ import { Response as SdkResponse, route, sleep, upload, type Request } from 'vno
 const forward = (request: Request, init?: RequestInit) =>
   fetch(request.header('to') ?? '', { method: request.method, ...init });
 
-const chunksOf = (answer: Response) => answer.body as ReadableStream<Uint8Array>;
+const chunksOf = (answer: Response) => answer.body as ReadableStream<Uint8Array<ArrayBuffer>>;
 
 const whole = route('relay.whole', {
   method: 'POST',
