@@ -134,6 +134,25 @@ fn guest_with_an_unsupported_import_is_rejected_and_the_error_names_the_import()
 }
 
 #[test]
+fn an_unknown_interface_is_accepted_only_if_it_has_nothing_but_value_types() {
+    let importing = |more: &str| {
+        format!(
+            r#"(component (import "made:up/types" (instance
+                (type $t (list u8)) (export "bytes" (type (eq $t))) {more})))"#
+        )
+    };
+    // It passes the check of imports, and is then rejected only because it is not a guest.
+    text_refused(&importing(""), &["exports nothing"]);
+    for more in [
+        r#"(export "run" (func))"#,
+        r#"(export "file" (type (sub resource)))"#,
+        r#"(export "inner" (instance (export "run" (func))))"#,
+    ] {
+        text_refused(&importing(more), &["made:up/types", "does not offer"]);
+    }
+}
+
+#[test]
 fn guest_without_the_vnode_export_is_rejected_and_the_error_lists_its_exports() {
     text_refused(
         "(component)",

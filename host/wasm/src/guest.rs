@@ -19,6 +19,7 @@ use vnode_ring::service::{Endpoints, Mode, Settings};
 use vnode_workflow::commands::Command;
 use wasmtime::Store;
 use wasmtime::StoreContextMut;
+use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Instance, InstancePre, Linker};
 
 use super::app::App;
@@ -218,7 +219,10 @@ impl Guest {
             .exports(wasmtime)
             .map(|(name, _)| name.to_owned())
             .collect();
-        check_imports(&imports)?;
+        let needed = component_type
+            .imports(wasmtime)
+            .filter(|(name, item)| !compiled.provides(name) && !is_only_types(wasmtime, &item.ty));
+        check_imports(needed.map(|(name, _)| name))?;
         check_exports(&exports)?;
 
         let source: Arc<[u8]> = sections::source_of(bytes).unwrap_or_default().into();
@@ -654,15 +658,28 @@ pub fn digest_of(bytes: &[u8]) -> String {
         .collect()
 }
 
-fn check_imports(imports: &[String]) -> Result<(), LoadError> {
+/// Whether an import only describes values, and so needs nothing from the host. componentize-py
+/// leaves such imports in every component.
+fn is_only_types(engine: &wasmtime::Engine, import: &ComponentItem) -> bool {
+    match import {
+        ComponentItem::Type(_) => true,
+        ComponentItem::ComponentInstance(interface) => {
+            let mut members = interface.exports(engine).peekable();
+            members.peek().is_some() && members.all(|(_, item)| is_only_types(engine, &item.ty))
+        }
+        _ => false,
+    }
+}
+
+fn check_imports<'a>(mut imports: impl Iterator<Item = &'a str>) -> Result<(), LoadError> {
     let offered = |name: &str| {
         let mut contract = interface::OFFERED.iter();
         wasi::offers(name) || contract.any(|prefix| name.starts_with(prefix))
     };
-    match imports.iter().find(|name| !offered(name)) {
+    match imports.find(|name| !offered(name)) {
         None => Ok(()),
         Some(import) => Err(LoadError::Import {
-            import: import.clone(),
+            import: import.to_owned(),
         }),
     }
 }
