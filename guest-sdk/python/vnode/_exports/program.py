@@ -171,6 +171,11 @@ def _preload() -> Iterator[str]:
 
 
 def _warm() -> None:
+    # The standard library has `lazy import`s, which each instance would otherwise run in a call.
+    lazy = sys.stdlib_module_names.intersection(vars(sys)["lazy_modules"])
+    for module in sorted(lazy - missing.ON_REQUEST):
+        with suppress(ImportError):
+            import_module(module)
     packing.preload({*_PLAN["attributes"]})
     if {*_PLAN["packages"]} - {"tzdata"}:
         import_module("vnode._platform.warming").warm(SOURCES)

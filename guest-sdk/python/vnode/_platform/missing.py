@@ -11,8 +11,8 @@ UNAVAILABLE = frozenset(_UNAVAILABLE.split())
 
 _ON_REQUEST = """
     _pydatetime _pydecimal _pyio _pyrepl _sqlite3 bdb curses doctest ensurepip ftplib idlelib
-    imaplib mailbox multiprocessing pdb pickletools poplib pydoc pydoc_data smtplib sqlite3 tkinter
-    turtle turtledemo unittest venv webbrowser xmlrpc
+    imaplib mailbox multiprocessing pdb pickletools poplib profiling pydoc pydoc_data smtplib
+    sqlite3 tkinter turtle turtledemo unittest venv webbrowser xmlrpc
 """
 ON_REQUEST = frozenset(_ON_REQUEST.split())
 """Large modules of little use in a guest, which a component has only if the build imports them."""

@@ -14,7 +14,8 @@ OPENSSL_VERSION_INFO = _OPENSSL_API_VERSION = (3, 0, 0, 0, 0)
 _DEFAULT_CIPHERS = "DEFAULT"
 
 HAS_SNI = HAS_ECDH = HAS_ALPN = HAS_TLSv1_2 = HAS_TLSv1_3 = True
-HAS_NPN = HAS_SSLv2 = HAS_SSLv3 = HAS_TLSv1 = HAS_TLSv1_1 = HAS_PSK = HAS_PHA = False
+HAS_NPN = HAS_SSLv2 = HAS_SSLv3 = HAS_TLSv1 = HAS_TLSv1_1 = HAS_PHA = False
+HAS_PSK = HAS_PSK_TLS13 = False
 HOSTFLAG_NEVER_CHECK_SUBJECT = 0x20
 
 _CONSTANTS = {
@@ -119,9 +120,10 @@ class _SSLContext:
         """Does nothing: the host picks ciphers and protocols, and tls.py checks certificates."""
 
     load_cert_chain = load_verify_locations = set_default_verify_paths = _leave_to_host
-    set_ciphers = set_ecdh_curve = _set_alpn_protocols = _leave_to_host
+    set_ciphers = set_ciphersuites = set_ecdh_curve = _set_alpn_protocols = _leave_to_host
+    set_groups = set_client_sigalgs = set_server_sigalgs = _leave_to_host
     _wrap_socket = _wrap_bio = load_dh_params = session_stats = _refuse
-    cert_store_stats = get_ca_certs = get_ciphers = _refuse
+    cert_store_stats = get_ca_certs = get_ciphers = get_groups = _refuse
     set_psk_client_callback = set_psk_server_callback = _refuse
 
 
@@ -133,7 +135,7 @@ def txt2obj(txt: object, name: bool = False) -> tuple[int, str, str, str]:
 
 
 nid2obj = txt2obj
-RAND_add = _test_decode_cert = _refuse
+RAND_add = get_sigalgs = _test_decode_cert = _refuse
 
 
 def RAND_bytes(n: int) -> bytes:
