@@ -15,7 +15,7 @@ import { OUTLINE, standInsOf } from './variables.js';
 import { worldOf } from './world.js';
 
 /** The default of the host's `--component-bytes-max`. */
-const BYTES_MAX = 32 << 20;
+const BYTES_MAX = 128 << 20;
 
 function sizeWarning(bytes, { inputs }) {
   const sizes = new Map();
@@ -24,7 +24,8 @@ function sizeWarning(bytes, { inputs }) {
     sizes.set(name, (sizes.get(name) ?? 0) + bytesInOutput);
   }
   const largest = [...sizes].sort(([, a], [, b]) => b - a).slice(0, 5);
-  return `warning: the component has ${Math.ceil(bytes / 2 ** 20)} MiB, and a node accepts 32
+  const mebibytes = Math.ceil(bytes / 2 ** 20);
+  return `warning: the component has ${mebibytes} MiB, and a node accepts ${BYTES_MAX >> 20}
   most code: ${largest.map(([name, size]) => `${name} (${size >> 10} KiB)`).join(', ')}
   next: remove packages, locales or static files, or raise --component-bytes-max`;
 }

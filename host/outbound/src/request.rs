@@ -98,9 +98,10 @@ impl Request {
             .try_reserve(authorized.len() + 3)
             .map_err(|_| Error::TooBig("the request has too many headers".into()))?;
         for (name, value) in authorized {
+            // As bytes, because the conversion from text refuses what is not ASCII.
             let parsed = HeaderName::try_from(&name)
                 .ok()
-                .zip(HeaderValue::try_from(value).ok());
+                .zip(HeaderValue::try_from(value.into_bytes()).ok());
             let (name, value) = parsed
                 .ok_or_else(|| Error::Invalid(format!("the header {name:.64} is malformed")))?;
             if !DROPPED_HEADERS.contains(&name.as_str()) {
@@ -186,6 +187,17 @@ mod tests {
     use futures_util::{FutureExt, stream};
 
     use super::*;
+
+    #[test]
+    fn a_header_may_have_any_text_without_control_characters() {
+        for (value, is_valid) in [("José", true), ("a\r\nb: c", false)] {
+            let mut request = Request::get("http://a.example/");
+            request.set_default("x-name", value.into());
+            let message = request.message(&crate::policy::WithoutSecrets(|_| true));
+            let sent = message.map(|one| one.headers()["x-name"].as_bytes().to_vec());
+            assert_eq!(sent.ok(), is_valid.then(|| value.into()));
+        }
+    }
 
     #[test]
     fn a_stream_must_fit_its_declared_length() {

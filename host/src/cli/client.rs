@@ -401,7 +401,8 @@ impl ureq::middleware::Middleware for Authorize {
         next: ureq::middleware::MiddlewareNext<'_>,
     ) -> Sent {
         let header = self.0.as_ref().map(Credentials::to_header);
-        if let Some(mut value) = header.and_then(|one| ureq::http::HeaderValue::try_from(one).ok())
+        if let Some(mut value) =
+            header.and_then(|one| ureq::http::HeaderValue::from_bytes(one.as_bytes()).ok())
         {
             value.set_sensitive(true);
             request

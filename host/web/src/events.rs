@@ -101,3 +101,13 @@ fn event(answer: Arc<Answer>) -> Vec<Bytes> {
         Err(error) => vec![format!("data: {{\"error\":{}{after}", error.to_json()).into()],
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_parameter_is_absent() {
+        assert!(arguments("args=").unwrap().is_empty());
+    }
+}

@@ -268,9 +268,10 @@ fn checked(answer: HttpResponse, has_own_cors: bool) -> Result<Response, String>
     let mut response = Response::new(if has_body { answer.body } else { Vec::new() }.into());
     *response.status_mut() = status;
     for (name, value) in answer.headers {
+        // As bytes, because the conversion from text refuses what is not ASCII.
         let parsed = HeaderName::try_from(&name)
             .ok()
-            .zip(HeaderValue::try_from(value).ok());
+            .zip(HeaderValue::try_from(value.into_bytes()).ok());
         let (name, value) =
             parsed.ok_or_else(|| format!("the route's header {name:.40?} is invalid"))?;
         if name == header::CONTENT_LENGTH && response.body().is_empty() && has_body {
@@ -350,6 +351,19 @@ mod tests {
             let length = response.headers().get(header::CONTENT_LENGTH);
             assert_eq!(length.map(|one| one.to_str().unwrap()), expected);
         }
+    }
+
+    #[test]
+    fn a_response_header_may_have_text_beyond_ascii() {
+        let answer = HttpResponse {
+            status: 303,
+            headers: vec![("Location".into(), "/café".into())],
+            body: Vec::new(),
+        };
+        let mut response = checked(answer, false).unwrap();
+        crate::headers::set(response.headers_mut(), header::LINK, "</thé>");
+        let sent = [header::LOCATION, header::LINK].map(|name| response.headers()[name].as_bytes());
+        assert_eq!(sent, ["/café", "</thé>"].map(str::as_bytes));
     }
 
     #[test]

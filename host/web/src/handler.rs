@@ -633,7 +633,7 @@ impl<'a> Handler<'a> {
             .query()
             .map(|query| format!("?{query}"))
             .unwrap_or_default();
-        let location = HeaderValue::try_from(format!("./{name}/{query}"));
+        let location = HeaderValue::try_from(format!("./{name}/{query}").into_bytes());
         let location = location.map_err(|_| Refusal::invalid("the path is invalid"))?;
         *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
         response.headers_mut().insert(header::LOCATION, location);

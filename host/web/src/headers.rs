@@ -23,7 +23,7 @@ pub(crate) fn has(headers: &HeaderMap, name: HeaderName, member: &str) -> bool {
 
 /// Replaces a header, unless the value is invalid.
 pub(crate) fn set(headers: &mut HeaderMap, name: HeaderName, value: &str) {
-    if let Ok(value) = HeaderValue::from_str(value) {
+    if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
         headers.insert(name, value);
     }
 }

@@ -87,7 +87,7 @@ impl Outside {
 fn to_http(response: Response) -> http::Result<http::Response<Vec<u8>>> {
     let mut builder = http::Response::builder().status(response.status);
     for (name, value) in response.headers {
-        builder = builder.header(name, value);
+        builder = builder.header(name, value.into_bytes());
     }
     builder.body(response.body.0)
 }

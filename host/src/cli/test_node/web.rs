@@ -45,7 +45,7 @@ impl Web {
             .method(method.as_str())
             .uri(format!("{}{target}", self.url));
         for (name, value) in &request.headers {
-            builder = builder.header(name, value);
+            builder = builder.header(name, value.as_bytes());
         }
         let headers = builder.headers_ref();
         let has_own = headers.is_some_and(|all| all.contains_key(http::header::AUTHORIZATION));
