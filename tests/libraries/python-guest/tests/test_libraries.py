@@ -15,7 +15,7 @@ ANSWERS = {
     "/use/zipfile": "['a.txt']",
     "/use/email": "Subject: tea\n\nhot",
     "/use/import": '<?xml version="1.0" ?><a/>',
-    "/use/metadata": "26.1.0",
+    "/use/metadata": "26.2.0",
     "/use/markdown": '<h1 id="tea">Tea</h1>',
     "/use/jinja": "<p>&lt;tea&gt;</p>",
     "/use/glob": "['page.html']",

@@ -187,7 +187,10 @@ export const USES: Record<string, (api: string) => unknown> = {
       .validate({ age: '-1', site: 'a' }, { abortEarly: false })
       .catch((error: yup.ValidationError) => error.errors),
 
-  cookie: () => [cookie.parse('a=b; c=%C3%A9'), cookie.serialize('a', 'é', { httpOnly: true })],
+  cookie: () => [
+    cookie.parseCookie('a=b; c=%C3%A9'),
+    cookie.stringifySetCookie({ name: 'a', value: 'é', httpOnly: true }),
+  ],
   'cron-parser': () =>
     CronExpressionParser.parse('0 2 * * 1', { currentDate: NOON, tz: 'Europe/London' }).next(),
   'decimal.js': () => new Decimal(0.1).plus(0.2).sqrt().toFixed(15),
