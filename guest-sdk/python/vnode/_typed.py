@@ -8,8 +8,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
 from componentize_py_types import Err
-from wit.imports import config
-from wit.imports.vnode.host_v0_1 import caller, effects, expiry, log, ranges, store, types
+from wit_world.imports import config
+from wit_world.imports.vnode.host_v0_1 import caller, effects, expiry, log, ranges, store, types
 
 from . import _runtime
 from ._command import Command
@@ -19,13 +19,13 @@ from ._values import INT_MAX, INT_MIN, Error, Reply, Status, Verbatim, not_a_rep
 
 # A component has these only if its guest imports the SDK's modules that call them.
 with suppress(ImportError):
-    from wit.imports.vnode.host_v0_1 import outbound
+    from wit_world.imports.vnode.host_v0_1 import outbound
 with suppress(ImportError):
-    from wit.imports.vnode.host_v0_1 import request as request_context
+    from wit_world.imports.vnode.host_v0_1 import request as request_context
 with suppress(ImportError):
     from . import _typed_tables as tables
 try:
-    from wit.imports.vnode.host_v0_1.usage import note_context as _note_context
+    from wit_world.imports.vnode.host_v0_1.usage import note_context as _note_context
 except ImportError:
 
     def _note_context() -> None:

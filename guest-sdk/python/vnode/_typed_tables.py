@@ -5,7 +5,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
 from componentize_py_types import Err
-from wit.imports.vnode.host_v0_1 import tables as wit
+from wit_world.imports.vnode.host_v0_1 import tables as wit
 
 from ._values import error_of
 

@@ -218,5 +218,7 @@ def _command(project: Project, features: Iterable[str], scratch: str) -> list[st
         *(project.venv / "bin/componentize-py", "--quiet"),
         *("--wit-path", SDK / "wit", "--wit-path", SDK / "world.wit", "--wit-path", world),
         *("--world", "vnode:build/guest"),
+        # The default, `wit`, would hide a package or a project's module of that name.
+        *("--bindings-module", "wit_world"),
         *("--import-interface-name", "wasi:config/store@0.2.0-rc.1=config"),
     ]

@@ -3,10 +3,10 @@
 from functools import cache
 
 from componentize_py_types import Err
-from wit.exports.vnode import host_v0_1 as exports
-from wit.exports.vnode.host_v0_1 import service as wit_service
-from wit.exports.vnode.host_v0_1 import vnode as wit
-from wit.imports.vnode.host_v0_1 import types
+from wit_world.exports.vnode import host_v0_1 as exports
+from wit_world.exports.vnode.host_v0_1 import service as wit_service
+from wit_world.exports.vnode.host_v0_1 import vnode as wit
+from wit_world.imports.vnode.host_v0_1 import types
 
 from .. import _batch, _typed
 from .._command import Command

@@ -1,8 +1,8 @@
 """The interface `migration`."""
 
 from componentize_py_types import Err
-from wit.exports.vnode import host_v0_1 as exports
-from wit.exports.vnode.host_v0_1 import migration as wit
+from wit_world.exports.vnode import host_v0_1 as exports
+from wit_world.exports.vnode.host_v0_1 import migration as wit
 
 from .._failure import as_error
 from ..migration import convert

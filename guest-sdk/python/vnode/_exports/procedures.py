@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any, TypeAlias
 
-from wit.exports.vnode import host_v0_1 as exports
-from wit.exports.vnode.host_v0_1 import app as wit
-from wit.exports.vnode.host_v0_1 import signatures as wit_signatures
-from wit.imports.vnode.host_v0_1 import request, usage
+from wit_world.exports.vnode import host_v0_1 as exports
+from wit_world.exports.vnode.host_v0_1 import app as wit
+from wit_world.exports.vnode.host_v0_1 import signatures as wit_signatures
+from wit_world.imports.vnode.host_v0_1 import request, usage
 
 from .. import _json, app
 from .._calls import CommandCall, HostCall, ProcedureRun
@@ -23,9 +23,9 @@ from .program import FEATURES, service
 from .request import SentRequest
 
 if "fetch" in FEATURES:
-    from wit.imports.vnode.host_v0_1 import operations
+    from wit_world.imports.vnode.host_v0_1 import operations
 if "blocking" in FEATURES:
-    from wit.imports.vnode.host_v0_1 import blocking
+    from wit_world.imports.vnode.host_v0_1 import blocking
 
     from .. import _ambient, _blocking
 

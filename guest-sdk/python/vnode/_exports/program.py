@@ -13,7 +13,7 @@ from importlib import import_module
 from pathlib import Path
 
 from componentize_py_types import Err
-from wit.imports import config
+from wit_world.imports import config
 
 from .. import _ambient, _runtime, _typed
 from .._failure import SOURCES, explain
@@ -30,9 +30,9 @@ _bundle, _for_good = Bundle(), ExitStack()
 _variables = Variables(_PLAN["secrets"], _PLAN["stand_ins"])
 
 if "table" in FEATURES:
-    from wit.imports.vnode.host_v0_1 import tables
+    from wit_world.imports.vnode.host_v0_1 import tables
 if "source" in FEATURES:
-    from wit.imports.vnode.host_v0_1 import source
+    from wit_world.imports.vnode.host_v0_1 import source
 
     from .. import _sources
 

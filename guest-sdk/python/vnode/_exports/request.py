@@ -1,6 +1,6 @@
 """A request that tells the host which of its parts a route uses; see wit/usage.wit."""
 
-from wit.imports.vnode.host_v0_1 import usage
+from wit_world.imports.vnode.host_v0_1 import usage
 
 from ..web import Request, cookie_in
 

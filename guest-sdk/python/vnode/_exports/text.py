@@ -3,7 +3,7 @@
 from _json import encode_basestring_ascii, make_encoder
 from typing import Any
 
-from wit.exports.vnode import host_v0_1 as exports
+from wit_world.exports.vnode import host_v0_1 as exports
 
 from .. import _runtime, _typed
 from .._calls import CommandCall, HostCall

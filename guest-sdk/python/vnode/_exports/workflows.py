@@ -1,8 +1,8 @@
 """The interface `workflows`."""
 
-from wit.exports.vnode import host_v0_1 as exports
-from wit.exports.vnode.host_v0_1 import workflows as wit
-from wit.imports.vnode.host_v0_1 import request
+from wit_world.exports.vnode import host_v0_1 as exports
+from wit_world.exports.vnode.host_v0_1 import workflows as wit
+from wit_world.imports.vnode.host_v0_1 import request
 
 from .._calls import CommandCall
 from .._failure import as_error
