@@ -25,7 +25,7 @@ flags=(--emit=metadata --out-dir "$scratch")
 while [ $# -gt 0 ]; do
   case "$1 ${2:-}" in
     '--out-dir '* | '-C incremental='*) shift ;;
-    --emit=* | --json=* | --force-warn=unused_crate_dependencies) ;;
+    --emit=* | --json=* | --force-warn=unused_crate_dependencies*) ;;
     *) flags+=("$1") ;;
   esac
   shift
