@@ -35,8 +35,9 @@ build() {
   local cargo=("${CARGO:-cargo}" build --locked --target-dir "$released/target")
 
   if [ "$version" = 0.1.0 ]; then
-    "${cargo[@]}" --profile guest --target wasm32-wasip2 -p kv -p ping -p counter
-    cp "$released"/target/wasm32-wasip2/guest/*.wasm target/guests
+    # Its built-in guests, compiled with Rust 1.95. Those from Rust 1.100 import a function of
+    # WASI's clocks that this release refuses.
+    tar -xmzf "$released/../../tests/upgrade/guests-0.1.0.tar.gz" -C target/guests
   fi
   # Only the guests' compiler is worth optimising for these tests.
   for setting in opt-level=0 debug=false package.{cranelift-codegen,regalloc2}.opt-level=1; do
