@@ -18,7 +18,7 @@ from .variables import declared
 
 PACKAGE = "componentize-py==0.26.0"
 FEATURES = {"app", "fetch", "identity", "migration", "outbound", "table"}
-"""The SDK's modules that need a world of world.wit. Older hosts lack those interfaces."""
+"""The SDK's modules that need a world of world.wit."""
 
 _SQLITE_USE = re.compile(rb"sqlite(\+pysqlite)?://|backends\.sqlite3")
 # These huge functions run only before the snapshot, or when the interpreter exits.
