@@ -20,6 +20,15 @@ function valueOf(dice: Dice, depth = 2): unknown {
   return makers[dice.below(makers.length)]!();
 }
 
+/** The result, or the code of the error. */
+function orCode(action: () => unknown): unknown {
+  try {
+    return action();
+  } catch (error) {
+    return (error as { code: string }).code;
+  }
+}
+
 export function nodeProbes(node: typeof NODE): Probes {
   const { Buffer } = node.buffer;
   const { Readable, Transform, Writable, promises } = node.stream;
@@ -76,11 +85,12 @@ export function nodeProbes(node: typeof NODE): Probes {
     legacyUrl(dice) {
       const { querystring, url } = node;
       const query = dice.text([...'ab&&==+%', '%41', '%C3%A9', '%FF'], 12);
-      const text = dice.pick('http://u:p@A.example:80/', '//h', 'x:', '') + dice.text('/a.?# é');
+      const start = dice.pick('http://u:p@A.example:80', 'http://[::1]', '//h', 'x:', '');
+      const text = start + dice.text('/a.?# é');
       return [
         [querystring.parse(query), querystring.stringify({ a: [dice.text(), 1], b: null })],
-        Object.entries(url.parse(text, true)).sort(([a], [b]) => (a < b ? -1 : 1)),
-        [url.resolve('http://a/b/c', text), url.format(url.parse(text))],
+        orCode(() => Object.entries(url.parse(text, true)).sort(([a], [b]) => (a < b ? -1 : 1))),
+        orCode(() => [url.resolve('http://a/b/c', text), url.format(url.parse(text))]),
         [url.fileURLToPath('file:///a%20b'), url.pathToFileURL('/a b').href],
         [url.domainToASCII('É.example'), url.domainToUnicode('xn--9ca.example')],
       ];
