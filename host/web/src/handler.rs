@@ -217,7 +217,7 @@ impl<'a> Handler<'a> {
             _ if self.web.runtime.services().next().is_none() => {
                 return welcome::respond(self.lookup().is_some_and(|one| one.wants_page));
             }
-            _ => return Err(Refusal::not_found()),
+            _ => return Err(self.not_found()),
         };
         let is_open = matches!(&target, Target::Mounted(Found::Route(one, _)) if one.is_cross_site)
             || matches!(&target, Target::SignIn(Step::Posted(_)));
@@ -309,6 +309,18 @@ impl<'a> Handler<'a> {
         };
         self.site = site;
         target
+    }
+
+    /// The refusal of a request that has no target.
+    fn not_found(&self) -> Refusal {
+        match self.path.as_deref() {
+            Some([first, kind, _, name])
+                if first == RESERVED && matches!(&**kind, "call" | "watch") =>
+            {
+                Refusal::no_public(name)
+            }
+            _ => Refusal::not_found(),
+        }
     }
 
     /// Returns `None` if the path is invalid or belongs to the host.

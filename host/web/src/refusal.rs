@@ -93,6 +93,20 @@ impl Refusal {
         Refusal::new(StatusCode::NOT_FOUND, "NOTFOUND", "not found")
     }
 
+    /// Nothing public has this name. The message depends only on the name's spelling, so it does
+    /// not reveal which internal commands exist.
+    pub(crate) fn no_public(name: &str) -> Refusal {
+        const HINT: &str = "not found; write a name such as lowStocks with underscores: low_stocks";
+        let is_camel_case = name
+            .as_bytes()
+            .array_windows()
+            .any(|[first, second]| first.is_ascii_lowercase() && second.is_ascii_uppercase());
+        match is_camel_case {
+            true => Refusal::new(StatusCode::NOT_FOUND, "NOTFOUND", HINT),
+            false => Refusal::not_found(),
+        }
+    }
+
     /// A refusal at a limit. The operator learns of it when it is [shown](Self::show).
     pub(crate) fn over(limit: Limit, client: impl Into<Option<IpAddr>>) -> Refusal {
         let described = limit.describe();
@@ -298,6 +312,17 @@ pub(crate) fn json_response(status: StatusCode, body: String) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_name_in_camel_case_gets_a_hint_about_underscores() {
+        let has_hint = |name| Refusal::no_public(name).0.message.contains("underscores");
+        assert!(["lowStocks", "LowStocks"].into_iter().all(has_hint));
+        assert!(
+            !["low_stocks", "LOW_STOCKS", "Stocks", ""]
+                .into_iter()
+                .any(has_hint)
+        );
+    }
 
     #[test]
     fn an_exceeded_budget_shows_the_route_and_one_outcome() {

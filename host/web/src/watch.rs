@@ -62,7 +62,7 @@ impl Client {
         question: &Question,
     ) -> Result<Permitted<'a>, Refusal> {
         let found = sites.public(&question.service, &question.name);
-        let (site, target, visibility) = found.ok_or_else(Refusal::not_found)?;
+        let (site, target, visibility) = found.ok_or_else(|| Refusal::no_public(&question.name))?;
         if let Some(origin) = &self.foreign_origin {
             cors::check_origin(&site.settings.cors, origin)?;
         }

@@ -98,6 +98,9 @@ fn a_route_sees_the_request_and_sets_status_headers_and_cookies() {
     );
     assert_eq!(site.get("/_vnode/call/desk/ADD").status, 405);
     assert_eq!(site.call("desk/ADD", &json!(["a"])).status, 400);
+    let misspelt = site.call("desk/addOne", &json!(["a"]));
+    assert_eq!(misspelt.status, 404);
+    assert_has(&misspelt.text, "with underscores");
 }
 
 #[test]
