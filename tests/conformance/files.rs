@@ -61,7 +61,8 @@ fn wasm_features_that_released_hosts_lack_are_rejected() {
     let wide = "(component (core module (func (param i64) (result i64 i64)
         (i64.mul_wide_u (local.get 0) (local.get 0)))))";
     text_refused(wide, &["wide arithmetic"]);
-    text_refused("(component (type (map u8 u8)))", &["map"]);
+    let reason = "Maps require the component model map feature";
+    text_refused("(component (type (map u8 u8)))", &[reason]);
 }
 
 #[test]

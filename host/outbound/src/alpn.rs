@@ -151,14 +151,12 @@ mod tests {
         let mut roots = RootCertStore::empty();
         roots.add(own.cert.der().clone()).unwrap();
         let key = own.signing_key.serialize_der().try_into().unwrap();
-        #[expect(deprecated, reason = "ring needs only a C compiler; see build.md")]
-        let mut tls =
-            ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
-                .with_safe_default_protocol_versions()
-                .unwrap()
-                .with_no_client_auth()
-                .with_single_cert(vec![own.cert.der().clone()], key)
-                .unwrap();
+        let mut tls = ServerConfig::builder_with_provider(connector::provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(vec![own.cert.der().clone()], key)
+            .unwrap();
         let pool = client::pool_of(connector::trusting(roots).unwrap());
         for (protocols, alerts, expected) in [
             (&[HTTP_2, HTTP_1][..], true, Version::HTTP_11),

@@ -12,6 +12,7 @@ use futures_util::future::{BoxFuture, Shared};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::Name;
 use parking_lot::Mutex;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::sync::oneshot;
@@ -42,9 +43,13 @@ pub(crate) fn system_roots() -> Vec<CertificateDer<'static>> {
     system.certs
 }
 
+#[expect(deprecated, reason = "ring needs only a C compiler; see build.md")]
+pub(crate) fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
 pub(crate) fn trusting(roots: RootCertStore) -> Result<Negotiator, rustls::Error> {
-    #[expect(deprecated, reason = "ring needs only a C compiler; see build.md")]
-    let tls = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+    let tls = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)
         .with_no_client_auth();

@@ -210,19 +210,19 @@ impl Guest {
         let compiled = compiled.map_err(|error| LoadError::Invalid(engine.explain(&error)))?;
         let wasmtime = engine.wasmtime();
         let component_type = compiled.component().component_type();
-        let imports: Vec<String> = component_type
+        let imported: Vec<_> = component_type
             .imports(wasmtime)
             .filter(|(name, _)| !compiled.provides(name))
-            .map(|(name, _)| name.to_owned())
             .collect();
+        let imports: Vec<String> = imported.iter().map(|&(name, _)| name.to_owned()).collect();
         let exports: Vec<String> = component_type
             .exports(wasmtime)
             .map(|(name, _)| name.to_owned())
             .collect();
-        let needed = component_type
-            .imports(wasmtime)
-            .filter(|(name, item)| !compiled.provides(name) && !is_only_types(wasmtime, &item.ty));
-        check_imports(needed.map(|(name, _)| name))?;
+        let needed = imported
+            .iter()
+            .filter(|(_, item)| !is_only_types(wasmtime, &item.ty));
+        check_imports(needed.map(|&(name, _)| name))?;
         check_exports(&exports)?;
 
         let source: Arc<[u8]> = sections::source_of(bytes).unwrap_or_default().into();
