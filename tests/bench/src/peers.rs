@@ -63,7 +63,7 @@ fn npm_install(manifest: &Path, folder: &Path) {
         std::fs::write(folder.join("package.json"), &wanted).expect("a manifest");
         let install = "install --ignore-scripts --no-audit --no-fund --no-package-lock --prefix";
         output(
-            program("npm", "conda-forge's nodejs")
+            program("npm", "Node.js 26")
                 .args(install.split(' '))
                 .arg(folder),
         );
@@ -71,15 +71,8 @@ fn npm_install(manifest: &Path, folder: &Path) {
     }
 }
 
-/// A command for Node.js, which must have version 22 or later.
-fn node_22() -> Command {
-    let node = || program("node", "conda-forge's nodejs");
-    let version = tests::finish(node().args(["-e", "Promise.withResolvers()"]));
-    assert!(
-        version.status.success(),
-        "this peer needs conda-forge's nodejs 22 or later"
-    );
-    node()
+fn node() -> Command {
+    program("node", "Node.js 26")
 }
 
 /// Runs `count` BullMQ jobs through a server, and returns their rate. BullMQ is installed in
@@ -88,7 +81,7 @@ pub(crate) fn bullmq_jobs(folder: &Path, server: SocketAddr, count: u64) -> f64 
     let sources = tests::root().join("host/benches/bullmq");
     npm_install(&sources.join("package.json"), folder);
     tests::copy(&sources, folder);
-    let mut node = program("node", "conda-forge's nodejs");
+    let mut node = node();
     node.arg(folder.join("jobs.mjs"))
         .args([server.port().to_string(), count.to_string()]);
     output(&mut node).trim().parse().expect("a rate")
@@ -255,7 +248,7 @@ impl Peer {
         npm_install(&sources.join("package.json"), folder);
         tests::copy(&sources, folder);
         let (address, database) = (address(), Postgres::start(1));
-        let mut node = program("node", "conda-forge's nodejs");
+        let mut node = node();
         node.arg(folder.join("server.js"))
             .args([address.port().to_string(), database.port]);
         let server = start(node.args(sizes.map(|size| size.to_string())), "\nready");
@@ -292,7 +285,7 @@ impl Peer {
         let sources = tests::root().join("host/benches").join(name);
         npm_install(&sources.join("package.json"), folder);
         tests::copy(&sources, folder);
-        let (address, mut node) = (address(), node_22());
+        let (address, mut node) = (address(), node());
         node.arg(folder.join("server.mjs"));
         let server = start(node.arg(address.port().to_string()).args(port), "ready");
         Peer {
@@ -344,7 +337,7 @@ impl Peer {
     /// Starts Restate, which is installed in `packages`. Its wallet object runs in a Node.js
     /// process.
     pub(crate) fn restate(packages: &Path) -> Peer {
-        let mut node = node_22();
+        let mut node = node();
         let mut command = npm_binary(packages, "restate-server");
         let [object, fabric, admin, ingress] = [(); 4].map(|()| address());
         let settings = format!(
