@@ -1,17 +1,20 @@
 //! An executor's main loop: waits for events, starts the tasks of new connections, runs the vnodes
 //! that have commands, and writes their replies.
 
+mod yields;
+
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 use vnode_cluster::DataLinkDialer;
 use vnode_cluster::stream::PeerStream;
 use vnode_store::Acknowledge;
 
+use self::yields::Yields;
 use crate::executor::pool::BlockingPool;
 use crate::executor::{Executor, TICK_EVERY, incoming_link, outgoing_link};
 use crate::node_info::NodeInfo;
@@ -19,15 +22,6 @@ use crate::outbox::HOLD;
 use crate::scheduler::inbox::{Inbox, Message};
 use crate::{Runtime, client};
 
-/// How many times an executor thread yields before it sleeps. A client on the same core often sends
-/// a request during a yield, which saves a wake-up. Measured: 10% more commands per second with 50
-/// unpipelined clients.
-const YIELDS: u32 = 3;
-/// How many times an executor thread yields before it sleeps while few clients are active, instead
-/// of [`YIELDS`]. Wake-ups then dominate latency, and these yields take about 50 us in total. With
-/// many clients, so many yields would shrink batches. The simulator does not use this value,
-/// because its wake-ups are instant.
-const YIELDS_FOR_FEW: u32 = 50;
 /// How often an executor checks for timed-out commands, while some command waits for another node.
 const OVERDUE_EVERY: Duration = Duration::from_millis(100);
 
@@ -52,8 +46,10 @@ impl Executor {
 }
 
 /// Yields the core to other threads, and then lets tokio poll the sockets.
-async fn let_others_run() {
+async fn let_others_run(yields: &mut Yields) {
+    let began = Instant::now();
     std::thread::yield_now();
+    yields.count(began, Instant::now());
     tokio::task::yield_now().await;
 }
 
@@ -75,19 +71,18 @@ async fn drive(
     let mut disk = acknowledge.clone();
     let mut views = executor.borrow().routes().views();
     let mut arrivals = Vec::new();
-    let mut yields = 0;
+    let mut yields = Yields::default();
     let dispatcher = || RefMut::map(executor.borrow_mut(), Executor::dispatcher);
     loop {
         let waits_for_disk = dispatcher().waits_for_disk();
         if inbox.was_called() {
-            yields = match dispatcher().is_lightly_loaded() {
-                true if !vnode_cluster::simulation::is_active() => YIELDS_FOR_FEW,
-                _ => YIELDS,
-            };
-        } else if yields > 0 && !waits_for_disk {
+            // The simulator's wake-ups are instant, so many yields would only slow it down.
+            let has_few_clients =
+                dispatcher().is_lightly_loaded() && !vnode_cluster::simulation::is_active();
+            yields.renew(has_few_clients, Instant::now());
+        } else if yields.remain() && !waits_for_disk {
             // Yielding directly is cheaper than setting up the `select!` below.
-            yields -= 1;
-            let_others_run().await;
+            let_others_run(&mut yields).await;
             continue;
         } else {
             let waits_for_others = dispatcher().waits_for_others();
@@ -95,10 +90,7 @@ async fn drive(
             tokio::select! {
                 biased;
                 () = inbox.called() => continue,
-                () = let_others_run(), if yields > 0 => {
-                    yields -= 1;
-                    continue;
-                }
+                () = let_others_run(&mut yields), if yields.remain() => continue,
                 () = acknowledge.changed() => {}
                 () = disk.disk_changed(), if waits_for_disk => {}
                 // Ignore the result: `changed` cannot fail, because the view channel's sender
