@@ -53,13 +53,13 @@ rust() {
   if fresh "$last" "$(rustc --version)" wit guest-sdk/Cargo.toml guest-sdk/src tests/guests; then return; fi
   echo "== guests in Rust that only tests use"
   cargo_build ''
-  for name in album badge clerk courier desk dice hostile liar planner relay shelf steps stock \
-    teller tracker tracker_old traveller vault; do
+  for name in album badge clerk courier desk dice garden hostile liar planner relay shelf steps \
+    stock teller tracker tracker_old traveller vault; do
     made "$name" "$name"
   done
   made polyglot polyglot-rust
   made parity parity-rust
-  local others=(vault/stray parity/old {courier,desk,planner,relay,steps,teller}/other)
+  local others=(vault/stray parity/old {courier,desk,garden,planner,relay,steps,teller}/other)
   for variant in "${others[@]}" \
     clerk/{two,trap-key,trap-all,trap-init,loop,refuse,hoard,slow,slower,wrong,stray,rare,silent} \
     clerk/{schema,less,quirks} clerk/migrates{,-wrong,-one-way,-trap,-lossy,-loop,-slow}; do

@@ -18,6 +18,7 @@ mod presets;
 mod procedures;
 pub(crate) mod projects;
 mod readable;
+mod renames;
 mod revocation;
 mod rollouts;
 mod secrets;

@@ -11,6 +11,8 @@ pub mod end_user;
 pub mod evolution;
 pub mod files;
 pub mod pattern;
+#[doc(hidden)]
+pub mod renames;
 pub mod request_options;
 pub mod sections;
 pub mod sockets;

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use self::types::{ANY, Comparer, Flow};
+use self::types::{ANY, Comparer, Flow, RENAMED};
 use super::additions::Additions;
+use super::renames::Renames;
 use super::{Manifest, Route, Signature};
 use crate::descriptor::changes::admits;
 use crate::descriptor::{CommandSpec, Descriptor};
@@ -26,6 +27,7 @@ pub struct Evolution {
     pub additions: Additions,
     /// The paths of the fields that each subject's records lose.
     removed: BTreeMap<String, BTreeSet<String>>,
+    renames: Renames,
 }
 
 /// One difference between the declarations. Its texts have no control characters.
@@ -53,6 +55,17 @@ impl Evolution {
         }
         compare_routes(&mut comparer, manifests);
         comparer.found
+    }
+
+    /// The renamed fields in the arguments and replies of two versions, if there are any.
+    #[doc(hidden)]
+    pub fn renames(old: Version<'_>, new: Version<'_>) -> Option<Renames> {
+        let renames_a_field = new.1.tables.iter().any(|(name, table)| {
+            let before = old.1.tables.get(name);
+            before.is_some_and(|one| one.record.get(RENAMED) != table.record.get(RENAMED))
+        });
+        let renames = renames_a_field.then(|| Evolution::of(old, new).renames);
+        renames.filter(|all| !all.is_empty())
     }
 
     /// The paths of the fields that a table loses, such as `lines[].sku`, by their stored names.
@@ -152,7 +165,10 @@ fn compare_calls<'a>(
         }
     }
     let replies = [before.map_or(&ANY, |one| &one.reply), &after.reply];
-    comparer.compare(Flow::Reply, "reply", replies);
+    let renamed = comparer.compare(Flow::Reply, "reply", replies);
+    if !renamed.is_empty() {
+        (comparer.found.renames.replies).insert(name.clone(), renamed);
+    }
 }
 
 /// Arguments are positional. The arity tells whether an added one is optional.
@@ -163,13 +179,18 @@ fn compare_arguments<'a>(
 ) {
     for (position, (name, schema)) in new.parameters.iter().enumerate() {
         match old.map(|all| all.get(position)) {
-            None => comparer.compare(Flow::Input, name, [&ANY, schema]),
+            None => drop(comparer.compare(Flow::Input, name, [&ANY, schema])),
             Some(None) => comparer.note(&format!("argument {name} is added"), None),
             Some(Some((old_name, old_schema))) => {
                 if old_name != name {
                     comparer.note(&format!("argument {old_name} is now {name}"), None);
                 }
-                comparer.compare(Flow::Input, name, [old_schema, schema]);
+                let renamed = comparer.compare(Flow::Input, name, [old_schema, schema]);
+                if !renamed.is_empty() {
+                    let commands = &mut comparer.found.renames.arguments;
+                    let positions = commands.entry(comparer.subject.clone()).or_default();
+                    positions.insert(position, renamed);
+                }
             }
         }
     }
@@ -194,11 +215,10 @@ fn compare_requests<'a>(
                 comparer.note(&format!("parameter {name} is added"), harm);
                 comparer.add_field(Flow::Input, field);
             }
-            _ => comparer.compare(
-                Flow::Input,
-                name,
-                [before.map_or(&ANY, |one| &one.1), schema],
-            ),
+            _ => {
+                let schemas = [before.map_or(&ANY, |one| &one.1), schema];
+                comparer.compare(Flow::Input, name, schemas);
+            }
         }
     }
 }

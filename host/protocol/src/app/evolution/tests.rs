@@ -15,7 +15,9 @@ fn object(fields: &str) -> Value {
     for (name, types) in fields.split(' ').filter_map(|one| one.split_once(':')) {
         let types = Vec::from_iter(types.split('|'));
         schema["properties"][name.trim_end_matches('?')] = json!({"type": types});
-        schema["required"].as_array_mut().unwrap().push(name.into());
+        if !name.ends_with('?') {
+            schema["required"].as_array_mut().unwrap().push(name.into());
+        }
     }
     schema
 }
@@ -137,6 +139,32 @@ fn a_declared_rename_of_a_field_is_listed_and_harmless() {
     assert_eq!(plan(&headline, &title), "field headline is now title");
     assert_eq!(plan(&title, &plain), "field title is now subject");
     assert_eq!(plan(&title, &title), "");
+}
+
+#[test]
+fn a_renamed_field_in_a_call_is_harmful_and_gets_both_names() {
+    let version = |name: &str, unknown_fields: Option<bool>| {
+        let mut record = object(&format!("id:integer {name}?:string"));
+        if let Some(are_kept) = unknown_fields {
+            record["additionalProperties"] = are_kept.into();
+        }
+        let mut declared = call(2, &[("ticket", record.clone())], record.clone());
+        record["x-renamed"] = json!({name: "subject"});
+        declared.1.tables = table("t", record, &[]).1.tables;
+        declared
+    };
+    let renames = |unknown_fields| {
+        let [old, new] = ["subject", "title"].map(|name| version(name, unknown_fields));
+        Evolution::renames((&old.0, &old.1), (&new.0, &new.1))
+    };
+    let plan = plan(&version("subject", None), &version("title", None));
+    assert!(plan.contains("field ticket.subject is removed!"), "{plan}");
+
+    let (both, sent) = (renames(None).unwrap(), r#"{"id":1,"subject":"a"}"#);
+    let received = both.complete_arguments("FILE", &[sent.into()]).unwrap();
+    assert_eq!(received, [br#"{"id":1,"subject":"a","title":"a"}"#]);
+    assert!(both.replies.contains_key("FILE"));
+    assert!(renames(Some(true)).is_none() && renames(Some(false)).is_none());
 }
 
 #[test]

@@ -8,13 +8,14 @@ use serde_json::Value;
 
 use super::{Change, Evolution, paired};
 use crate::app::Manifest;
+use crate::app::renames::RenamedType;
 
 /// The schema of any value, which also stands for a type that is not described.
 pub(super) static ANY: Value = Value::Bool(true);
 
 /// The keyword with which the schema of a table's records gives the stored name of each field that
 /// has been renamed.
-const RENAMED: &str = "x-renamed";
+pub(super) const RENAMED: &str = "x-renamed";
 
 /// Guests write the schemas, and references can make a small one expand without end.
 const DEPTH_MAX: usize = 32;
@@ -44,6 +45,8 @@ pub(super) struct Comparer<'a> {
     /// What the next changes belong to.
     pub(super) subject: String,
     manifests: [&'a Manifest; 2],
+    /// The old and the new name of each renamed field in the tables compared so far.
+    renamed: BTreeSet<[&'a str; 2]>,
     steps: usize,
 }
 
@@ -54,6 +57,7 @@ struct Walk<'a> {
     /// Ends recursion, and reports a named type only once.
     seen: BTreeSet<[*const Value; 2]>,
     depth: usize,
+    renamed: Vec<RenamedType>,
 }
 
 impl<'a> Comparer<'a> {
@@ -62,6 +66,7 @@ impl<'a> Comparer<'a> {
             found: Evolution::default(),
             subject: String::new(),
             manifests,
+            renamed: BTreeSet::new(),
             steps: 0,
         }
     }
@@ -91,15 +96,23 @@ impl<'a> Comparer<'a> {
         }
     }
 
-    /// Compares the old and the new schema of the value that `path` names.
-    pub(super) fn compare(&mut self, flow: Flow, path: &str, roots: [&'a Value; 2]) {
+    /// Compares the old and the new schema of the value that `path` names. Returns the types in
+    /// it that have a renamed field of a table.
+    pub(super) fn compare(
+        &mut self,
+        flow: Flow,
+        path: &str,
+        roots: [&'a Value; 2],
+    ) -> Vec<RenamedType> {
         let mut walk = Walk {
             flow,
             roots,
             seen: BTreeSet::new(),
             depth: 0,
+            renamed: Vec::new(),
         };
         self.compare_types(&mut walk, path, roots);
+        walk.renamed
     }
 
     fn compare_types(&mut self, walk: &mut Walk<'a>, path: &str, [old, new]: [&'a Value; 2]) {
@@ -156,6 +169,11 @@ impl<'a> Comparer<'a> {
         if from != to {
             self.note_renames(sides);
         }
+        let renamed = match flow {
+            Flow::Record => Vec::new(),
+            Flow::Input | Flow::Reply => self.renames_in(objects),
+        };
+        walk.renamed.extend(renamed_type(objects, &renamed));
         for (name, fields) in paired(fields) {
             self.steps += 1;
             let dot = if path.is_empty() { "" } else { "." };
@@ -186,7 +204,8 @@ impl<'a> Comparer<'a> {
                 }
                 [_, None] => {
                     let harm = match flow {
-                        Flow::Input => None,
+                        Flow::Input => (renamed.iter().any(|[old, _]| *old == name))
+                            .then_some("a value that is sent under this name will be lost"),
                         Flow::Reply => Some("its callers may need it"),
                         Flow::Record if !dot.is_empty() => Some("the records lose it"),
                         Flow::Record => Some(
@@ -220,9 +239,18 @@ impl<'a> Comparer<'a> {
             if let [Some(old), Some(new)] = names
                 && old != new
             {
+                self.renamed.insert([old, new]);
                 self.note(&format!("field {old} is now {new}"), None);
             }
         }
+    }
+
+    /// The renamed fields of tables that an object loses under one name and gains under the other.
+    fn renames_in(&self, objects: [&Value; 2]) -> Vec<[&'a str; 2]> {
+        let owners = |name: &str| objects.map(|one| properties(one).any(|(key, _)| key == name));
+        let moves =
+            |[old, new]: &[&str; 2]| owners(old) == [true, false] && owners(new) == [false, true];
+        self.renamed.iter().copied().filter(moves).collect()
     }
 
     /// Compares the members of lists, maps and tuples.
@@ -272,6 +300,20 @@ impl<'a> Comparer<'a> {
         }
         Some(variants)
     }
+}
+
+/// `None` unless both versions drop unknown fields. A strict type would refuse the second name, and
+/// one that keeps unknown fields could pass on an outdated value under it.
+fn renamed_type(objects: [&Value; 2], names: &[[&str; 2]]) -> Option<RenamedType> {
+    let drops_unknown = |object: &&Value| object.get("additionalProperties").is_none();
+    (!names.is_empty() && objects.iter().all(drops_unknown)).then(|| RenamedType {
+        fields: objects.map(|one| properties(one).map(|(name, _)| name.clone()).collect()),
+        required: objects.map(|one| {
+            let names = list(one, "required").iter().filter_map(Value::as_str);
+            names.map(String::from).collect()
+        }),
+        names: names.iter().map(|pair| pair.map(String::from)).collect(),
+    })
 }
 
 fn list<'a>(schema: &'a Value, keyword: &str) -> &'a [Value] {

@@ -266,7 +266,9 @@ impl Procedure<'_> {
             self.wait_for(committing).await
         };
         match sequel {
-            Sequel::Resume(result) => {
+            Sequel::Resume(mut result) => {
+                (round.calls.iter())
+                    .for_each(|one| self.calls.add_renamed_fields(one, &mut result));
                 let bytes = result.len();
                 round.results.push(result);
                 Event::Decided(bytes)
