@@ -9,6 +9,7 @@
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 
 use serde_json::value::RawValue;
 
@@ -18,7 +19,7 @@ use crate::resp::value::Value;
 use crate::resp::wire::ReplyLimits;
 
 /// Bounds the recursion. JSON that is nested deeper is left alone.
-const DEPTH_MAX: usize = 128;
+const DEPTH_MAX: usize = 32;
 
 /// The types with renamed fields that each command takes and returns.
 #[derive(Debug, Default)]
@@ -37,9 +38,9 @@ pub(super) struct RenamedType {
 }
 
 impl RenamedType {
-    /// The names to add to an object with these keys, each after the key whose value it gets. An
-    /// object of another type gets none, even if it has one of the names.
-    fn missing_names<'a>(&'a self, keys: &BTreeSet<&str>) -> Vec<(&'a str, &'a str)> {
+    /// The renamed keys of an object, each with its name in the other version. An object of another
+    /// type has none, even if it has a key of that name.
+    fn other_names<'a>(&'a self, keys: &BTreeSet<&str>) -> Vec<(&'a str, &'a str)> {
         let fits = |(fields, required): (&BTreeSet<String>, &BTreeSet<String>)| {
             keys.iter().all(|key| fields.contains(*key))
                 && required.iter().all(|name| keys.contains(&**name))
@@ -61,113 +62,134 @@ impl Renames {
         self.arguments.is_empty() && self.replies.is_empty()
     }
 
-    /// A command's arguments with both names, unless they need no change.
+    /// A command's arguments with both names. `None` if the command takes no renamed field.
     pub fn complete_arguments(&self, command: &str, args: &[Vec<u8>]) -> Option<Vec<Vec<u8>>> {
         let positions = self.arguments.get(command)?;
-        let complete = |(position, arg): (usize, &Vec<u8>)| {
-            let types = Types(positions.get(&position)?.iter().collect());
-            types.complete_json(str::from_utf8(arg).ok()?, 0)
-        };
-        let all = args.iter().enumerate();
-        Some(Vec::from_iter(all.map(|one| {
-            complete(one).map_or_else(|| one.1.clone(), String::into_bytes)
-        })))
+        let mut args = args.to_vec();
+        for (&position, types) in positions {
+            if let Some(arg) = args.get_mut(position)
+                && let Ok(json) = str::from_utf8(arg)
+            {
+                let types = Vec::from_iter(types);
+                *arg = Completion::of(&types).complete_json(json).into_bytes();
+            }
+        }
+        Some(args)
     }
 
     /// Adds the other names to the RESP3 reply of a command or a transaction.
     pub fn complete_reply(&self, command: &str, reply: &mut Vec<u8>) {
-        let replies = self.replies.iter();
-        let wanted =
-            replies.filter(|(name, _)| command == ATOMIC || name.eq_ignore_ascii_case(command));
-        let types = Types(wanted.flat_map(|(_, types)| types).collect());
-        if !types.0.is_empty()
+        let is_wanted = |name: &str| command == ATOMIC || name.eq_ignore_ascii_case(command);
+        let wanted = self.replies.iter().filter(|(name, _)| is_wanted(name));
+        let types = Vec::from_iter(wanted.flat_map(|(_, types)| types));
+        if !types.is_empty()
+            && !reply.starts_with(b"-")
             && let Ok(mut value) = Value::parse(reply, &ReplyLimits::default())
-            && types.complete_value(&mut value)
         {
+            Completion::of(&types).complete_value(&mut value);
             reply.clear();
             value.encode(Protocol::Resp3, reply);
         }
     }
 }
 
-/// The types that one value may contain.
-struct Types<'a>(Vec<&'a RenamedType>);
+/// Adds names throughout one value.
+#[derive(Clone, Copy)]
+struct Completion<'a> {
+    /// The types that the value may contain.
+    types: &'a [&'a RenamedType],
+    /// Whether this is the value under an added name. Only one version reads that, so names in it
+    /// are replaced. Adding them would double the size with each level of nesting.
+    is_copy: bool,
+    depth: usize,
+}
 
-impl Types<'_> {
-    fn missing_names<'k>(&self, keys: impl Iterator<Item = &'k str>) -> BTreeSet<(&str, &str)> {
-        let keys = BTreeSet::from_iter(keys);
-        (self.0.iter().flat_map(|one| one.missing_names(&keys))).collect()
+impl<'a> Completion<'a> {
+    fn of(types: &'a [&'a RenamedType]) -> Self {
+        Completion {
+            types,
+            is_copy: false,
+            depth: 0,
+        }
     }
 
-    /// Returns whether it has changed the value. Only a verbatim string holds JSON; a bulk string
-    /// is the user's text.
-    fn complete_value(&self, value: &mut Value) -> bool {
-        let mut has_changed = false;
+    fn inner(self) -> Self {
+        let depth = self.depth + 1;
+        Completion { depth, ..self }
+    }
+
+    fn copy(self) -> Self {
+        Completion {
+            is_copy: true,
+            ..self.inner()
+        }
+    }
+
+    fn other_names<'k>(self, keys: impl Iterator<Item = &'k str>) -> BTreeMap<&'a str, &'a str> {
+        let keys = BTreeSet::from_iter(keys);
+        let names = self.types.iter().flat_map(|one| one.other_names(&keys));
+        names.collect()
+    }
+
+    /// Only a verbatim string holds JSON; a bulk string is the user's text.
+    fn complete_value(self, value: &mut Value) {
         match value {
             Value::Array(items) | Value::Set(items) => {
-                (items.iter_mut()).for_each(|item| has_changed |= self.complete_value(item));
+                (items.iter_mut()).for_each(|item| self.inner().complete_value(item));
             }
             Value::Map(members) => {
-                (members.iter_mut()).for_each(|(_, one)| has_changed |= self.complete_value(one));
-                let keys = members.iter().filter_map(|(key, _)| key.as_str());
-                for (present, missing) in self.missing_names(keys) {
-                    let found = members
-                        .iter()
-                        .find(|(key, _)| key.as_str() == Some(present));
-                    let copy = found.map(|(_, one)| (Value::Bulk(missing.into()), one.clone()));
-                    members.extend(copy);
-                    has_changed = true;
+                let others = self.other_names(members.iter().filter_map(|(key, _)| key.as_str()));
+                for (key, mut value) in mem::take(members) {
+                    let Some(&other) = key.as_str().and_then(|name| others.get(name)) else {
+                        self.inner().complete_value(&mut value);
+                        members.push((key, value));
+                        continue;
+                    };
+                    members.extend((!self.is_copy).then(|| (key, value.clone())));
+                    self.copy().complete_value(&mut value);
+                    members.push((Value::Bulk(other.into()), value));
                 }
             }
-            Value::Verbatim { text, .. } => {
-                if let Some(completed) = self.complete_json(text, 0) {
-                    (*text, has_changed) = (completed, true);
-                }
-            }
+            Value::Verbatim { text, .. } => *text = self.complete_json(text),
             _ => {}
         }
-        has_changed
     }
 
-    /// Returns `None` if nothing is missing. It only inserts text, because parsing and printing
-    /// JSON would round large numbers.
-    fn complete_json(&self, json: &str, depth: usize) -> Option<String> {
-        let json = json.trim_ascii();
-        let members: BTreeMap<String, &RawValue> = match json.as_bytes().first()? {
-            _ if depth > DEPTH_MAX => return None,
-            b'{' => serde_json::from_str(json).ok()?,
-            b'[' => return self.complete_parts(json, serde_json::from_str(json).ok()?, depth),
-            _ => return None,
+    /// Keeps the text of every number, which a `serde_json::Value` could round.
+    fn complete_json(self, json: &str) -> String {
+        let completed = match json.trim_ascii_start().as_bytes().first() {
+            _ if self.depth > DEPTH_MAX => None,
+            Some(b'{') => self.complete_object(json),
+            Some(b'[') => self.complete_array(json),
+            _ => None,
         };
-        let mut completed = self.complete_parts(json, members.values().copied().collect(), depth);
-        for (present, missing) in self.missing_names(members.keys().map(String::as_str)) {
-            let value = members.get(present)?.get();
-            let value = self
-                .complete_json(value, depth + 1)
-                .unwrap_or_else(|| value.into());
-            let member = format!(",{}:{value}", serde_json::Value::from(missing));
-            let object = completed.get_or_insert_with(|| json.into());
-            object.insert_str(object.len() - 1, &member);
-        }
-        completed
+        completed.unwrap_or_else(|| json.into())
     }
 
-    /// Completes the values in an array or an object. `parts` are slices of `json`.
-    fn complete_parts(
-        &self,
-        json: &str,
-        mut parts: Vec<&RawValue>,
-        depth: usize,
-    ) -> Option<String> {
-        let offset = |part: &RawValue| part.get().as_ptr().addr() - json.as_ptr().addr();
-        parts.sort_by_key(|part| offset(part));
-        let (mut completed, mut copied) = (String::new(), 0);
-        for part in parts {
-            if let Some(replacement) = self.complete_json(part.get(), depth + 1) {
-                completed.extend([json.get(copied..offset(part))?, &replacement]);
-                copied = offset(part) + part.get().len();
-            }
+    fn complete_array(self, json: &str) -> Option<String> {
+        let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
+        let items = items
+            .iter()
+            .map(|one| self.inner().complete_json(one.get()));
+        Some(format!("[{}]", Vec::from_iter(items).join(",")))
+    }
+
+    fn complete_object(self, json: &str) -> Option<String> {
+        let members: BTreeMap<String, &RawValue> = serde_json::from_str(json).ok()?;
+        let others = self.other_names(members.keys().map(String::as_str));
+        // The values are slices of `json`, so their addresses give the order of the members.
+        let mut members = Vec::from_iter(members.iter().map(|(name, one)| (&**name, one.get())));
+        members.sort_by_key(|(_, value)| value.as_ptr());
+        let member = |name: &str, value: &str| format!("{}:{value}", serde_json::Value::from(name));
+        let mut completed = Vec::new();
+        for (name, value) in members {
+            let Some(other) = others.get(name) else {
+                completed.push(member(name, &self.inner().complete_json(value)));
+                continue;
+            };
+            completed.extend((!self.is_copy).then(|| member(name, value)));
+            completed.push(member(other, &self.copy().complete_json(value)));
         }
-        (copied > 0).then_some(completed + json.get(copied..)?)
+        Some(format!("{{{}}}", completed.join(",")))
     }
 }

@@ -247,7 +247,12 @@ impl<'a> Comparer<'a> {
 
     /// The renamed fields of tables that an object loses under one name and gains under the other.
     fn renames_in(&self, objects: [&Value; 2]) -> Vec<[&'a str; 2]> {
-        let owners = |name: &str| objects.map(|one| properties(one).any(|(key, _)| key == name));
+        let owners = |name: &str| {
+            objects.map(|one| {
+                one.get("properties")
+                    .is_some_and(|all| all.get(name).is_some())
+            })
+        };
         let moves =
             |[old, new]: &[&str; 2]| owners(old) == [true, false] && owners(new) == [false, true];
         self.renamed.iter().copied().filter(moves).collect()

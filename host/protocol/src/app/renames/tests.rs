@@ -36,11 +36,11 @@ fn a_record_of_either_version_gets_the_other_name() {
         ),
         (
             r#"{"headline":[],"id":1}"#,
-            r#"{"headline":[],"id":1,"subject":[]}"#,
+            r#"{"headline":[],"subject":[],"id":1}"#,
         ),
         (
             r#"[0, {"parent":{"id":1,"subject":2} ,"id":3}, 4]"#,
-            r#"[0, {"parent":{"id":1,"subject":2,"headline":2} ,"id":3}, 4]"#,
+            r#"[0,{"parent":{"id":1,"subject":2,"headline":2},"id":3},4]"#,
         ),
         (
             r#"{"id":123456789012345678901234567890,"subject":0.10}"#,
@@ -49,6 +49,25 @@ fn a_record_of_either_version_gets_the_other_name() {
     ] {
         assert_eq!(argument(sent), received);
     }
+}
+
+#[test]
+fn nested_renamed_fields_are_copied_only_once() {
+    let json = |name: &str, depth| {
+        format!(r#"{{"id":1,"{name}":"#).repeat(depth) + "0" + &"}".repeat(depth)
+    };
+    let (old, new) = (json("subject", 20), json("headline", 20));
+    let both = format!(r#"{{"id":1,"subject":{old},"headline":{new}}}"#);
+    assert_eq!(argument(&json("subject", 21)), both);
+
+    let member = |name: &str| format!("${}\r\n{name}\r\n", name.len());
+    let id = member("id") + ":1\r\n";
+    let map = |name, depth| format!("%2\r\n{id}{}", member(name)).repeat(depth) + "_\r\n";
+    let [old, new] = ["subject", "headline"].map(|name| member(name) + &map(name, 3));
+    assert_eq!(
+        reply("GET", &map("subject", 4)),
+        format!("%3\r\n{id}{old}{new}")
+    );
 }
 
 #[test]

@@ -171,31 +171,28 @@ impl<'a> Calls<'a> {
     /// Runs calls concurrently, and returns one RESP3 value for each.
     pub(super) async fn run(&self, calls: &[Call]) -> Vec<Vec<u8>> {
         let ready = Vec::from_iter(calls.iter().map(|call| self.ready(call)));
-        let running = ready
-            .into_iter()
-            .zip(calls)
-            .map(|(ready, call)| async move {
-                // A host function or a refused call makes the result uncacheable. The other kinds of
-                // calls decide about caching where they run.
-                if matches!(ready, Ok(Ready::Function(_)) | Err(_)) {
-                    self.forbid_reuse();
+        let running = std::iter::zip(ready, calls).map(|(ready, call)| async move {
+            // A host function or a refused call makes the result uncacheable. The other kinds of
+            // calls decide about caching where they run.
+            if matches!(ready, Ok(Ready::Function(_)) | Err(_)) {
+                self.forbid_reuse();
+            }
+            let result = match ready {
+                Ok(Ready::Command(command)) => Ok(self.run_command(command).await),
+                Ok(Ready::Atomic(call, nth)) => Box::pin(self.run_blind(call, nth)).await,
+                Ok(Ready::Lookup(call)) => {
+                    (Box::pin(self.run_lookup(call)).await).inspect_err(|_| self.forbid_reuse())
                 }
-                let result = match ready {
-                    Ok(Ready::Command(command)) => Ok(self.run_command(command).await),
-                    Ok(Ready::Atomic(call, nth)) => Box::pin(self.run_blind(call, nth)).await,
-                    Ok(Ready::Lookup(call)) => {
-                        (Box::pin(self.run_lookup(call)).await).inspect_err(|_| self.forbid_reuse())
-                    }
-                    Ok(Ready::Function(function)) => Box::pin(self.run_function(function)).await,
-                    Err(failure) => Err(failure),
-                };
-                let mut result = result.unwrap_or_else(|failure| reply::encode(&failure));
-                self.add_renamed_fields(call, &mut result);
-                if let Some(tracked) = self.tracked.get().filter(|_| result.starts_with(b"-")) {
-                    tracked.lock().reads.note_result(&result);
-                }
-                result
-            });
+                Ok(Ready::Function(function)) => Box::pin(self.run_function(function)).await,
+                Err(failure) => Err(failure),
+            };
+            let mut result = result.unwrap_or_else(|failure| reply::encode(&failure));
+            self.add_renamed_fields(call, &mut result);
+            if let Some(tracked) = self.tracked.get().filter(|_| result.starts_with(b"-")) {
+                tracked.lock().reads.note_result(&result);
+            }
+            result
+        });
         join_all(running.collect()).await
     }
 
