@@ -2,6 +2,8 @@
 # `make dist` builds the packages; see host/docs/tutorial/install.md.
 
 CARGO  ?= cargo
+# Otherwise each Cargo under `make -j` warns that it cannot reach make's jobserver.
+export CARGO_MAKEFLAGS ?=
 GUESTS := kv ping counter wallet limiter redis-guest
 # Built apart, so that the SDK's feature `app` stays off in the others.
 APPS   := bank conduit poll
