@@ -14,6 +14,7 @@ pub mod pattern;
 #[doc(hidden)]
 pub mod renames;
 pub mod request_options;
+mod schema;
 pub mod sections;
 pub mod sockets;
 
@@ -181,7 +182,7 @@ impl Table {
 }
 
 /// The types of a call, as JSON Schemas; see wit/signatures.wit.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Signature {
     /// The name and the type of each argument.
     pub parameters: Vec<(String, serde_json::Value)>,

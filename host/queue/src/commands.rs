@@ -33,6 +33,9 @@ pub fn push_command(name: &str) -> String {
     format!("{name}{PUSH_SUFFIX}")
 }
 
+/// The position of an item's own arguments in a push, after the queue's key and the options.
+pub const ITEM_START: usize = 2;
+
 /// The queue to which this command pushes, if the guest has that queue.
 pub fn pushed_queue(command: &str) -> Option<&str> {
     command.strip_suffix(PUSH_SUFFIX)

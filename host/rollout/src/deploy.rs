@@ -7,10 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vnode::guest_version::GuestVersion;
 use vnode::service::Service;
 use vnode::service::settings::request_timeout_max;
 use vnode_cluster::{ProposeError, failpoint};
 use vnode_config::VALUE_COPIES;
+use vnode_protocol::app::renames::FieldNames;
 use vnode_ring::map::leases::LeaseEvent;
 use vnode_ring::service::{Change, Deployment, Mode, ServiceError, ServiceEvent, Settings, State};
 use vnode_ring::{MapChange, MapError, NodeName, Release, RolloutEvent, RolloutOptions, View};
@@ -226,6 +228,7 @@ impl RolloutManager {
         let (to, commands) = (guest.release(), guest.claimed_names());
         let (view, name) = (self.runtime.view(), service.name().to_owned());
         let guarded = guarded && self.cannot_guard(&from, &to).is_none();
+        let old = service.guest_version(&from.digest);
         let by = view.me().clone();
         let begun = RolloutEvent::Begun {
             from,
@@ -250,9 +253,32 @@ impl RolloutManager {
             .store(&guest, bytes)
             .await
             .map_err(DeployError::Store)?;
+        self.record_field_names(service, old.as_deref(), &guest)
+            .await?;
         self.add_version(service, guest);
         self.propose(event).await?;
         Ok(())
+    }
+
+    /// Adds both versions' names for renamed fields to the service's configuration. This must
+    /// precede the rollout, so that the old version can read whatever the new one sends.
+    pub(crate) async fn record_field_names(
+        &self,
+        service: &Service,
+        old: Option<&GuestVersion>,
+        new: &Guest,
+    ) -> Result<(), DeployError> {
+        let versions = [old.map_or(new, |old| &old.guest), new].map(Guest::manifest);
+        let Some(names) = FieldNames::update(&service.settings().config, versions) else {
+            return Ok(());
+        };
+        let change = Change {
+            config: [(FieldNames::KEY.into(), Some(names))].into(),
+            ..Change::default()
+        };
+        let event = ServiceEvent::Changed(service.name().to_owned(), change);
+        let epoch = self.commit(event).await?;
+        self.await_applied(service.name(), epoch).await
     }
 
     /// Wraps an event so that the cluster map rejects it if it would make a service's rollout

@@ -158,7 +158,11 @@ impl<'a> Checked<'a> {
         } = self;
         let stored = manager.components.store(&guest, bytes).await;
         stored.map_err(DeployError::Store)?;
-        if let Code::Replace { service, .. } = code {
+        if let Code::Replace { service, from, .. } = code {
+            let old = service.guest_version(&from.digest);
+            manager
+                .record_field_names(service, old.as_deref(), &guest)
+                .await?;
             manager.add_version(service, guest);
             manager.propose(change).await?;
             return Ok(());

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use serde_json::json;
-use vnode_api::text::{program_name, with_program_name};
+use vnode_api::text::program_name;
 
 use super::args::New;
 use super::language::Language;
@@ -78,9 +78,7 @@ pub(super) fn new(session: &mut Session<'_>, args: &New) -> anyhow::Result<Exit>
     let (sdk, test) = (&project.sdk, project.test);
     for (path, text) in &project.template {
         let text = match fill(text, name, sdk) {
-            // An agent runs the commands in this file verbatim, so they need the installed
-            // program's name.
-            text if *path == "AGENTS.md" => with_program_name(&text),
+            text if path.ends_with(".md") => with_installed_name(&text, program_name()),
             text => text,
         };
         write(&root.join(path), &text)?;
@@ -117,6 +115,20 @@ next:
 "
     );
     session.print_either(&body, &text)
+}
+
+/// Readers and agents run the commands of a project's documents verbatim, so those must have the
+/// name under which the program is installed.
+fn with_installed_name(markdown: &str, program: &str) -> String {
+    let quoted = markdown.replace("`host ", &format!("`{program} "));
+    let parts = quoted
+        .split("```")
+        .enumerate()
+        .map(|(nth, part)| match nth % 2 {
+            0 => part.to_owned(),
+            _ => part.replace("\nhost ", &format!("\n{program} ")),
+        });
+    Vec::from_iter(parts).join("```")
 }
 
 fn write(path: &Path, text: &str) -> anyhow::Result<()> {
@@ -221,6 +233,13 @@ mod tests {
     use clap::ValueEnum;
 
     use super::*;
+
+    #[test]
+    fn only_the_commands_in_a_document_get_the_installed_name() {
+        let page = "The\nhost runs `NAME dev`.\n```sh\nNAME deploy\n```\nhost again";
+        let written = with_installed_name(&page.replace("NAME", "host"), "vnode-host");
+        assert_eq!(written, page.replace("NAME", "vnode-host"));
+    }
 
     #[test]
     fn project_name_must_be_a_valid_crate_and_service_name() {

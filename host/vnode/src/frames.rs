@@ -103,17 +103,20 @@ pub(crate) fn write_frame(
     state.set_time(request.now_ms);
     let mut whole = true;
     let start = frames.bytes().len();
-    frames.command(
-        FrameHead {
-            now_ms: request.now_ms,
-            seed: seeds::of(request),
-            request_id: request.id,
-            partition: state.partition(),
-            fallback: request.role == Role::Fallback,
-            command,
-        },
-        request.words.args(),
-    );
+    let head = FrameHead {
+        now_ms: request.now_ms,
+        seed: seeds::of(request),
+        request_id: request.id,
+        partition: state.partition(),
+        fallback: request.role == Role::Fallback,
+        command,
+    };
+    let translated = (version.guest.renames())
+        .and_then(|all| all.arguments(&spec.name, &Vec::from_iter(request.words.args())));
+    match translated {
+        None => frames.command(head, request.words.args()),
+        Some(args) => frames.command(head, args.iter().map(Vec::as_slice)),
+    }
     let words = request.words.len();
     frames.values(spec.key_positions(words).count());
     let values = frames.bytes().len();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use smallvec::SmallVec;
+use vnode_protocol::app::renames::Callee;
 use vnode_replica::history::{Call, Source};
 use vnode_replica::tasks::Invocation;
 use vnode_ring::Role;
@@ -200,6 +201,25 @@ impl<'a> Job<'a> {
             caller: self.caller.map(ToString::to_string),
             reply: reply.to_vec(),
             ..Call::default()
+        }
+    }
+
+    /// What the job's reply comes from.
+    pub(crate) fn callee(&self) -> Callee {
+        let of_step = |step: &Step| {
+            let calls = step.calls.iter();
+            Callee::Several(calls.map(|call| Callee::One(call.name.clone())).collect())
+        };
+        let callee = match self.steps {
+            None => Callee::One(self.command.name.into()),
+            Some(steps) => Callee::Several(steps.iter().map(of_step).collect()),
+        };
+        match self
+            .origin
+            .is_some_and(|(trigger, _)| trigger.wraps_reply())
+        {
+            true => Callee::Several(vec![callee]),
+            false => callee,
         }
     }
 

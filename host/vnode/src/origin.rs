@@ -109,6 +109,11 @@ impl Trigger {
         !matches!(self, Trigger::Waiter(_) | Trigger::Query(_))
     }
 
+    /// Whether the command's reply is sent back as the only element of an array.
+    pub(crate) fn wraps_reply(self) -> bool {
+        matches!(self, Trigger::Step(..) | Trigger::Child(..))
+    }
+
     /// The source under which the history lists the command.
     pub(crate) fn source(self) -> Source {
         match self {

@@ -7,6 +7,7 @@ mod comparison;
 mod course;
 mod example;
 mod pruning;
+mod renaming;
 mod request;
 mod resync;
 

@@ -45,6 +45,17 @@ impl<'a> CommandRef<'a> {
             .or_else(|| Some(descriptor.command(self.name)?.1))
     }
 
+    /// Calls `run` with this command and other arguments.
+    #[inline(never)]
+    pub(crate) fn with_args<T>(
+        &self,
+        args: &[Vec<u8>],
+        run: impl FnOnce(&CommandRef<'_>) -> T,
+    ) -> T {
+        let args = &Vec::from_iter(args.iter().map(Vec::as_slice));
+        run(&CommandRef { args, ..*self })
+    }
+
     /// The argument at `position`, where the name counts as position 0.
     pub(crate) fn word(&self, position: usize) -> Option<&'a [u8]> {
         self.args.get(position.checked_sub(1)?).copied()

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ring::digest::{SHA256, digest};
+use vnode_protocol::app::renames::{FieldNames, Renames};
 use vnode_protocol::app::{Manifest, Visibility, sections};
 use vnode_protocol::descriptor::server::{Server, Syntax};
 use vnode_protocol::descriptor::{Descriptor, DescriptorError, Details, MergePolicy};
@@ -179,6 +180,7 @@ pub struct Guest {
     migration: Option<Migration>,
     declared: Declared,
     app: Arc<App>,
+    renames: Option<Arc<Renames>>,
     table_notes: Arc<DeployNotes>,
     /// Whether its service is strong, so that the host repairs its listed tables.
     pub(crate) is_in_strong_service: bool,
@@ -267,6 +269,7 @@ impl Guest {
         Ok(Guest {
             origin: None,
             declared,
+            renames: Renames::of(&app.manifest, &FieldNames::default()).map(Arc::new),
             app: Arc::new(app),
             table_notes: Arc::new(DeployNotes::of(bytes).map_err(LoadError::Invalid)?),
             is_in_strong_service: false,
@@ -342,6 +345,8 @@ impl Guest {
             config: Arc::new(config.collect()),
             secrets: secrets.clone(),
             endpoints: Arc::new(settings.endpoints.clone()),
+            renames: Renames::of(origin.manifest(), &FieldNames::read(&settings.config))
+                .map(Arc::new),
             is_in_strong_service: settings.mode == Mode::Strong,
             suspended: Arc::default(),
             workflow_failures: Arc::default(),
@@ -360,6 +365,19 @@ impl Guest {
     /// The name that the component declares, which may differ from its service's name.
     pub fn declared_name(&self) -> &str {
         &self.origin.as_deref().unwrap_or(self).descriptor.name
+    }
+
+    /// Whether a call that names this service, or none, goes to the guest's own service.
+    #[doc(hidden)]
+    pub fn is_own_service(&self, service: Option<&str>) -> bool {
+        service.is_none_or(|name| name.eq_ignore_ascii_case(&self.descriptor.name))
+    }
+
+    /// Translates the values that the guest reads, if other versions name a field differently.
+    #[doc(hidden)]
+    #[inline]
+    pub fn renames(&self) -> Option<&Renames> {
+        self.renames.as_deref()
     }
 
     /// Whether a rollout of this version [settles](sections::settles).

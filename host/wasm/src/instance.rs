@@ -398,10 +398,19 @@ impl Instance {
         self.state().txn.confinement.set_active(is_confined);
         let result = match self.lists_tables && command.name == direct::COMMAND {
             true => self.read_table(command, budget, out),
-            false => self.run_in_guest(command, budget, out),
+            false => match self.translate(command) {
+                None => self.run_in_guest(command, budget, out),
+                Some(args) => command.with_args(&args, |one| self.run_in_guest(one, budget, out)),
+            },
         };
         self.state().txn.confinement.set_active(false);
         result
+    }
+
+    /// A command's arguments with the guest's names for renamed fields, if they have others.
+    #[inline]
+    fn translate(&self, command: &CommandRef<'_>) -> Option<Vec<Vec<u8>>> {
+        (self.store.data().guest().renames()?).arguments(command.name, command.args)
     }
 
     /// Runs `TABLE.READ`, without the guest if that is possible.
@@ -500,6 +509,20 @@ impl Instance {
         if workflow::serves(self.store.data().guest().manifest(), command.name) {
             return Workflows::list((self.store.data_mut(), command), cursor);
         }
+        match self.translate(command) {
+            None => self.call_page_handler(command, cursor, budget),
+            Some(args) => {
+                command.with_args(&args, |one| self.call_page_handler(one, cursor, budget))
+            }
+        }
+    }
+
+    fn call_page_handler(
+        &mut self,
+        command: &CommandRef<'_>,
+        cursor: Option<&[u8]>,
+        budget: Duration,
+    ) -> Result<Prepared<CoveragePage>, GuestError> {
         self.store.data_mut().random.begin_page(cursor);
         let command = Lowered::new(command, self.store.data(), &self.node);
         let (answer,) = call(&mut self.store, budget, 1, |store| {

@@ -1,33 +1,140 @@
-//! A rollout that renames a field, in which procedures call the commands of the other version.
+//! A renamed field keeps its value wherever one version reads what another has sent or stored.
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tests::site::Site;
-use tests::{arg, eventually, guest};
+use tests::{Node, arg, eventually, guest};
 
 use super::{cluster_of, host};
 use crate::strong::in_memory;
 
+fn call(site: &Site, name: &str, args: Value) -> Value {
+    let mut reply = site.call(&format!("garden/{name}"), &args).json();
+    assert!(reply.get("error").is_none(), "{name}: {reply}");
+    reply["value"].take()
+}
+
+fn plants(site: &Site, bed: &str) -> Value {
+    call(site, "plants", json!([format!("bed:{bed}")]))
+}
+
+/// This many plants, each with 100 in its `field`.
+fn watered(count: u64, field: &str) -> Value {
+    Value::from_iter((1..=count).map(|id| json!({"id": id, field: 100})))
+}
+
+/// The reply of `PLANTS` is public, so the rename needs `--force`. It needs no divergence.
+fn upgrade(node: &Node, terms: &str) {
+    let new = guest("garden-other");
+    host(
+        node,
+        &format!("guest upgrade garden {} --force {terms}", arg(&new)),
+    );
+}
+
+/// Leaves work behind whose stored values have the names of the serving version.
+fn leave_work(node: &Node, bed: &str, field: &str) {
+    let site = Site::of(node);
+    call(&site, "season", json!([bed, {"id": 0, field: 100}]));
+    eventually("the workflow to wait for its event", || {
+        let workflow = node.json(&format!("/v1/services/garden/workflows/{bed}"));
+        (workflow["steps"].as_array()?.len() == 3).then_some(())
+    });
+    host(node, "effects pause garden");
+    call(&site, "defer", json!([format!("bed:{bed}"), 100]));
+}
+
+/// Lets that work finish, and calls as a client that still uses the name `former`.
+fn finish_work(node: &Node, bed: &str, [former, field]: [&str; 2]) {
+    let site = Site::of(node);
+    eventually("the version to change", || {
+        plants(&site, bed)[0].get(field).map(drop)
+    });
+    host(node, "effects resume garden");
+    node.client()
+        .run(&format!("garden.WORKFLOW.SIGNAL {bed} go on"));
+    call(
+        &site,
+        "sow",
+        json!([format!("bed:{bed}"), {"id": 8, former: 100}]),
+    );
+    let all = eventually("the work to finish", || {
+        Some(plants(&site, bed)).filter(|all| all.get(7).is_some())
+    });
+    assert_eq!(all, watered(8, field));
+}
+
+#[test]
+fn stored_work_and_old_clients_survive_a_rename_and_its_rollback() {
+    let cluster = cluster_of(3, "garden", &in_memory());
+    let node = cluster.node(1);
+    leave_work(node, "before", "ml");
+    upgrade(cluster.node(2), "--all-at-once --soak 0s --wait");
+    finish_work(node, "before", ["ml", "water"]);
+
+    leave_work(node, "after", "water");
+    host(node, "guest rollback garden");
+    finish_work(node, "after", ["water", "ml"]);
+}
+
+#[test]
+fn the_guard_finds_no_difference_while_procedures_call_the_other_version() {
+    let cluster = cluster_of(1, "garden", &in_memory());
+    let (node, site) = (cluster.node(1), Site::of(cluster.node(1)));
+    // The long soak keeps the rollout at its first wave.
+    upgrade(node, "--soak 1h");
+
+    let mut beds = 0..;
+    eventually("the guard to compare every command", || {
+        let bed = beds.next()?.to_string();
+        call(&site, "defer", json!([format!("bed:{bed}"), 100]));
+        assert_eq!(call(&site, "relay", json!([bed, 100])), 100);
+        let other = format!("other{bed}");
+        call(&site, "season", json!([other, {"id": 0, "ml": 100}]));
+        node.client()
+            .run(&format!("garden.WORKFLOW.SIGNAL {other} go on"));
+        let all = plants(&site, &bed);
+        assert!(
+            all == watered(5, "ml") || all == watered(5, "water"),
+            "{all}"
+        );
+
+        let found = node.json("/v1/services/garden/rollouts/current/differences");
+        let commands = found["commands"].as_array()?;
+        assert!(
+            commands.iter().all(|one| one["example"].is_null()),
+            "{found}"
+        );
+        let is_compared = |name| commands.iter().any(|one| one["command"] == name);
+        [
+            "PUT",
+            "PLANTS",
+            "DEFER",
+            "RELAY",
+            "NURSERY",
+            "SEASON",
+            "WORKFLOW.STEP",
+        ]
+        .into_iter()
+        .all(is_compared)
+        .then_some(())
+    });
+}
+
 #[test]
 fn an_old_procedure_loses_no_value_in_the_commands_of_the_new_version() {
     let cluster = cluster_of(1, "garden", &in_memory());
-    let (node, new) = (cluster.node(1), guest("garden-other"));
-    let site = Site::of(node);
-    // The long soak keeps the rollout at its first wave, where the old version runs procedures.
-    let terms = "--soak 1h --expect-divergence=*";
-    host(node, &format!("guest upgrade garden {} {terms}", arg(&new)));
+    let (node, site) = (cluster.node(1), Site::of(cluster.node(1)));
+    // At the first wave, the old version runs procedures, and the new one serves some beds.
+    upgrade(node, "--soak 1h --expect-divergence=*");
 
     let mut beds = 0..;
-    let plants = eventually("the new version to serve a bed", || {
+    let all = eventually("the new version to serve a bed", || {
         let bed = beds.next()?.to_string();
-        let key = json!([format!("bed:{bed}")]);
-        let relay = || site.call("garden/relay", &json!([bed, 100])).json();
-        assert_eq!(relay()["value"], 100);
-        let plants = site.call("garden/plants", &key).json()["value"].take();
-        plants[0].get("water")?;
+        assert_eq!(call(&site, "relay", json!([bed, 100])), 100);
+        plants(&site, &bed)[0].get("water")?;
         // The bed may have changed its version only after the first call.
-        assert_eq!(relay()["value"], 100);
-        Some(plants)
+        assert_eq!(call(&site, "relay", json!([bed, 100])), 100);
+        Some(plants(&site, &bed))
     });
-    let expected = Vec::from_iter((1..=5).map(|id| json!({"id": id, "water": 100})));
-    assert_eq!(plants, json!(expected));
+    assert_eq!(all, watered(5, "water"));
 }

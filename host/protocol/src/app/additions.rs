@@ -10,6 +10,7 @@ use std::ops::RangeInclusive;
 use serde_json::Value as Json;
 
 use super::atomic;
+use super::renames::{Callee, Renames};
 use crate::resp::Protocol;
 use crate::resp::value::Value;
 use crate::resp::wire::ReplyLimits;
@@ -28,6 +29,8 @@ pub struct Additions {
     /// The argument counts that the old version accepts, for the calls that now accept more.
     pub(super) arguments: BTreeMap<String, RangeInclusive<usize>>,
     pub(super) requires_new_replies: bool,
+    /// Gives the old version's names to the renamed fields in arguments and replies.
+    pub(super) renames: Option<Renames>,
 }
 
 impl Additions {
@@ -37,6 +40,13 @@ impl Additions {
             .iter()
             .all(|names| names.is_empty())
             && self.arguments.is_empty()
+            && self.renames.is_none()
+    }
+
+    /// Translates the new version's values for the old one, if a field in them is renamed.
+    #[doc(hidden)]
+    pub fn renames(&self) -> Option<&Renames> {
+        self.renames.as_ref()
     }
 
     /// Whether a field of this name must be new to a call's input: because its signature says so,
@@ -103,6 +113,14 @@ impl Additions {
             *new = pruned;
         } else {
             self.prune_command(command, new, old);
+        }
+    }
+
+    /// Gives the old version's names to the renamed fields of a RESP3 reply.
+    #[doc(hidden)]
+    pub fn rename_reply(&self, callee: impl FnOnce() -> Callee, reply: &mut Vec<u8>) {
+        if let Some(renamed) = self.renames().and_then(|all| all.reply(&callee(), reply)) {
+            *reply = renamed;
         }
     }
 
@@ -174,6 +192,9 @@ impl Additions {
     }
 
     fn prune_command(&self, command: &str, new: &mut Vec<Vec<u8>>, old: &[Vec<u8>]) {
+        if let Some(renamed) = self.renames().and_then(|all| all.arguments(command, new)) {
+            *new = renamed;
+        }
         if let Some(counts) = self.old_counts(command) {
             new.truncate(old.len().max(*counts.end()));
         }

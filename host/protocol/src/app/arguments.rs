@@ -10,18 +10,30 @@ use serde_json::Value;
 
 use self::schema::{Patterns, Validator};
 use super::Manifest;
+use super::renames::{FieldNames, Renames};
 
 /// Checks calls of one guest.
 pub struct Arguments<'a> {
     manifest: &'a Manifest,
+    renames: Option<Renames>,
     patterns: Patterns,
 }
 
 impl<'a> Arguments<'a> {
     /// A checker for the guest with this manifest.
     pub fn of(manifest: &'a Manifest) -> Arguments<'a> {
-        let patterns = Patterns::default();
-        Arguments { manifest, patterns }
+        Arguments {
+            manifest,
+            renames: Renames::of(manifest, &FieldNames::default()),
+            patterns: Patterns::default(),
+        }
+    }
+
+    /// Also accepts the names that other versions have for renamed fields, as the guest would.
+    #[must_use]
+    pub fn with_names(self, names: &FieldNames) -> Arguments<'a> {
+        let renames = Renames::of(self.manifest, names);
+        Arguments { renames, ..self }
     }
 
     /// Checks the first arguments of a command, procedure or workflow. The descriptor says how many
@@ -30,6 +42,17 @@ impl<'a> Arguments<'a> {
     /// # Errors
     /// Names the first argument that is refused, and says why.
     pub fn check(&mut self, name: &str, args: &[impl AsRef<[u8]>]) -> Result<(), String> {
+        match self
+            .renames
+            .as_ref()
+            .and_then(|all| all.arguments(name, args))
+        {
+            None => self.check_translated(name, args),
+            Some(args) => self.check_translated(name, &args),
+        }
+    }
+
+    fn check_translated(&mut self, name: &str, args: &[impl AsRef<[u8]>]) -> Result<(), String> {
         let Some(signature) = self.manifest.signatures.get(name) else {
             return Ok(());
         };

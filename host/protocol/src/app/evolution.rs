@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use self::types::{ANY, Comparer, Flow, RENAMED};
+use self::types::{ANY, Callers, Comparer, Flow};
 use super::additions::Additions;
-use super::renames::Renames;
-use super::{Manifest, Route, Signature};
+use super::binding::Binding;
+use super::renames::{FieldNames, Renames};
+use super::{Manifest, Route, Signature, Visibility};
 use crate::descriptor::changes::admits;
 use crate::descriptor::{CommandSpec, Descriptor};
 
@@ -27,7 +28,6 @@ pub struct Evolution {
     pub additions: Additions,
     /// The paths of the fields that each subject's records lose.
     removed: BTreeMap<String, BTreeSet<String>>,
-    renames: Renames,
 }
 
 /// One difference between the declarations. Its texts have no control characters.
@@ -54,18 +54,11 @@ impl Evolution {
             }
         }
         compare_routes(&mut comparer, manifests);
+        if !comparer.renamed.is_empty() {
+            let names = FieldNames::default().with(new.1);
+            comparer.found.additions.renames = Renames::of(old.1, &names);
+        }
         comparer.found
-    }
-
-    /// The renamed fields in the arguments and replies of two versions, if there are any.
-    #[doc(hidden)]
-    pub fn renames(old: Version<'_>, new: Version<'_>) -> Option<Renames> {
-        let renames_a_field = new.1.tables.iter().any(|(name, table)| {
-            let before = old.1.tables.get(name);
-            before.is_some_and(|one| one.record.get(RENAMED) != table.record.get(RENAMED))
-        });
-        let renames = renames_a_field.then(|| Evolution::of(old, new).renames);
-        renames.filter(|all| !all.is_empty())
     }
 
     /// The paths of the fields that a table loses, such as `lines[].sku`, by their stored names.
@@ -147,12 +140,22 @@ fn compare_calls<'a>(
         return;
     };
     let earlier = before.map(|one| one.parameters.as_slice());
-    let [_, manifest] = manifests;
+    let [old_manifest, manifest] = manifests;
+    let own_routes = old_manifest
+        .routes
+        .iter()
+        .filter(|one| one.procedure == *name);
+    let bindings = Vec::from_iter(own_routes.filter_map(|route| route.binding.as_ref()));
     let is_handler = |route: &Route| route.procedure == *name && route.binding.is_none();
-    if manifest.routes.iter().any(is_handler) {
+    comparer.callers = match (manifest.routes.iter().any(is_handler), from) {
+        (true, _) => Callers::Web,
+        (false, Visibility::Internal) if bindings.is_empty() => Callers::Internal,
+        (false, _) => Callers::Clients,
+    };
+    if comparer.callers == Callers::Web {
         compare_requests(comparer, earlier.unwrap_or_default(), after);
     } else {
-        compare_arguments(comparer, earlier, after);
+        compare_arguments(comparer, earlier, after, &bindings);
         let fewest = old.arity.unsigned_abs().saturating_sub(1) as usize;
         let most = earlier
             .map(<[_]>::len)
@@ -165,32 +168,32 @@ fn compare_calls<'a>(
         }
     }
     let replies = [before.map_or(&ANY, |one| &one.reply), &after.reply];
-    let renamed = comparer.compare(Flow::Reply, "reply", replies);
-    if !renamed.is_empty() {
-        (comparer.found.renames.replies).insert(name.clone(), renamed);
-    }
+    comparer.compare(Flow::Reply, "reply", replies);
 }
 
-/// Arguments are positional. The arity tells whether an added one is optional.
+/// Arguments are positional, except in a route that is bound to the command. The arity tells
+/// whether an added one is optional.
 fn compare_arguments<'a>(
     comparer: &mut Comparer<'a>,
     old: Option<&'a [(String, Value)]>,
     new: &'a Signature,
+    bindings: &[&Binding],
 ) {
+    let is_sent_by_name = |name: &str| {
+        let mut parameters = bindings.iter().flat_map(|one| &one.parameters);
+        parameters.any(|one| one.name == name && !one.is_in_path)
+    };
     for (position, (name, schema)) in new.parameters.iter().enumerate() {
         match old.map(|all| all.get(position)) {
-            None => drop(comparer.compare(Flow::Input, name, [&ANY, schema])),
+            None => comparer.compare(Flow::Input, name, [&ANY, schema]),
             Some(None) => comparer.note(&format!("argument {name} is added"), None),
             Some(Some((old_name, old_schema))) => {
                 if old_name != name {
-                    comparer.note(&format!("argument {old_name} is now {name}"), None);
+                    let harm = is_sent_by_name(old_name)
+                        .then_some("the clients of its route must send the new name");
+                    comparer.note(&format!("argument {old_name} is now {name}"), harm);
                 }
-                let renamed = comparer.compare(Flow::Input, name, [old_schema, schema]);
-                if !renamed.is_empty() {
-                    let commands = &mut comparer.found.renames.arguments;
-                    let positions = commands.entry(comparer.subject.clone()).or_default();
-                    positions.insert(position, renamed);
-                }
+                comparer.compare(Flow::Input, name, [old_schema, schema]);
             }
         }
     }

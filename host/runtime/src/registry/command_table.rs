@@ -13,8 +13,6 @@ use vnode::failure::Failure;
 use vnode::guest_version::GuestVersion;
 use vnode::request::Consistency;
 use vnode::service::Service;
-use vnode_protocol::app::evolution::Evolution;
-use vnode_protocol::app::renames::Renames;
 use vnode_protocol::app::{Policy, Visibility};
 use vnode_protocol::descriptor::server::{Server, Syntax};
 use vnode_protocol::descriptor::{CommandSpec, Descriptor, Details};
@@ -26,8 +24,6 @@ use vnode_ring::{ClusterMap, PartitionId, RingSize, Versions};
 pub struct CommandTable {
     catalog: Catalog,
     offers: Vec<Offer>,
-    /// The fields that each service's rollout renames.
-    renames: Vec<Option<Arc<Renames>>>,
     /// Whether each service is served, that is, neither removed nor purged.
     served: Vec<bool>,
     /// The service whose settings `CONFIG` reads and changes.
@@ -109,7 +105,6 @@ impl CommandTable {
         let syntax = |target: GuestCommand| Offer::syntax(offers.get(target.service), target);
         CommandTable {
             catalog: catalog.with_declarations(facts, syntax),
-            renames: services.iter().map(|one| renames_of(one, map)).collect(),
             served,
             configured,
             offers,
@@ -161,12 +156,6 @@ impl CommandTable {
     #[doc(hidden)]
     pub fn is_procedure(&self, target: GuestCommand) -> bool {
         self.procedure_version(target).is_some()
-    }
-
-    /// The fields that the two versions of a service's rollout know under different names.
-    #[inline]
-    pub(crate) fn renames(&self, service: usize) -> Option<&Renames> {
-        self.renames.get(service)?.as_deref()
     }
 
     /// See [`GuestVersion::needs_task`].
@@ -349,14 +338,6 @@ fn server_facts(
             .map(|(_, offer, _)| offer.guest_version.guest.limits().value_bytes_max),
     };
     (configured.map(|(service, ..)| service), facts)
-}
-
-fn renames_of(service: &Service, map: &ClusterMap) -> Option<Arc<Renames>> {
-    let rollout = map.versions().get(service.name())?.under_way()?;
-    let old = service.guest_version(&rollout.from.digest)?;
-    let new = service.guest_version(&rollout.to.digest)?;
-    let [old, new] = [&old, &new].map(|one| (&**one.guest.descriptor(), one.guest.manifest()));
-    Evolution::renames(old, new).map(Arc::new)
 }
 
 fn number(target: GuestCommand) -> u16 {

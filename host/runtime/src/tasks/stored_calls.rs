@@ -10,9 +10,10 @@ use vnode::service::Service;
 use vnode::tasks::{Addressed, Purpose};
 use vnode_protocol::app::Manifest;
 use vnode_protocol::app::arguments::{Arguments, may_differ};
+use vnode_protocol::app::renames::FieldNames;
 use vnode_protocol::descriptor::Descriptor;
 use vnode_protocol::fault::Code;
-use vnode_queue::commands::pushed_queue;
+use vnode_queue::commands::{ITEM_START, pushed_queue};
 use vnode_queue::{Item, State};
 use vnode_replica::entities::EntityRequest;
 use vnode_replica::tasks::schedules::procedure_of;
@@ -40,7 +41,12 @@ pub async fn refused(
     new: &Manifest,
 ) -> Findings {
     let names = Vec::from_iter(descriptor.commands.iter().map(|one| one.name.as_str()));
-    let mut review = Review::new(&names, old, new);
+    let mut review = Review::new(
+        &names,
+        old,
+        new,
+        FieldNames::read(&service.settings().config),
+    );
     if review.changed.is_empty() {
         return Findings::default();
     }
@@ -71,12 +77,17 @@ struct Review<'a> {
 
 impl<'a> Review<'a> {
     /// `names` are those of all that the old version can run.
-    fn new(names: &[&'a str], old: &'a Manifest, new: &'a Manifest) -> Review<'a> {
-        let names = names.iter().copied();
+    fn new(
+        names: &[&'a str],
+        old: &'a Manifest,
+        new: &'a Manifest,
+        fields: FieldNames,
+    ) -> Review<'a> {
+        let (names, fields) = (names.iter().copied(), fields.with(old));
         Review {
             changed: names.filter(|name| may_differ(old, new, name)).collect(),
-            old: Arguments::of(old),
-            new: Arguments::of(new),
+            old: Arguments::of(old).with_names(&fields),
+            new: Arguments::of(new).with_names(&fields),
             refusals: BTreeMap::new(),
         }
     }
@@ -89,9 +100,8 @@ impl<'a> Review<'a> {
 
     /// A call that the old version refuses too is not the new one's fault, and must not block it.
     fn judge(&mut self, command: &str, args: &[Vec<u8>], describe: impl FnOnce(&str) -> String) {
-        // A push has a key and options before the arguments of the queue's procedure.
         let args = match pushed_queue(command) {
-            Some(_) => args.get(2..).unwrap_or_default(),
+            Some(_) => args.get(ITEM_START..).unwrap_or_default(),
             None => args,
         };
         if let Some(name) = self.changed(command)
@@ -335,9 +345,13 @@ mod tests {
     #[test]
     fn a_task_is_named_if_only_the_new_version_refuses_it() {
         let (old, new) = (with_maximum(100), with_maximum(10));
-        assert!(Review::new(&["PAY"], &old, &old).changed.is_empty());
+        assert!(
+            Review::new(&["PAY"], &old, &old, FieldNames::default())
+                .changed
+                .is_empty()
+        );
         let findings = |actions: &[Action], is_target: bool| {
-            let mut review = Review::new(&["PAY"], &old, &new);
+            let mut review = Review::new(&["PAY"], &old, &new, FieldNames::default());
             for action in actions {
                 review.judge_task(("shop", 0), action, |_| is_target);
             }

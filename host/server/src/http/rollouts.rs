@@ -125,7 +125,7 @@ pub(super) async fn review(
     if query.plan || !query.force {
         changes
             .needs_force
-            .extend(workflows::divergences(node, service, guest).await);
+            .extend(workflows::divergences(node, service, [&from.guest, guest]).await);
     }
     let [old, new] = [&from.guest, guest].map(|one| (&**one.descriptor(), one.manifest()));
     let evolution = Evolution::of(old, new);

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use vnode_protocol::app::additions::Additions;
+use vnode_protocol::app::renames::Callee;
+use vnode_queue::commands::{ITEM_START, pushed_queue};
 use vnode_replica::entities::shared::Update;
 use vnode_replica::tables::TableKey;
 use vnode_replica::tasks::{Action, Deferred};
@@ -12,13 +14,19 @@ use super::Outcome;
 
 impl Outcome {
     /// Leaves only what can be compared with the `old` version's outcome. Returns whether that has
-    /// changed anything.
-    pub(crate) fn prune(&mut self, old: &Outcome, additions: &Additions) -> bool {
+    /// changed anything. `callee` says what has replied.
+    pub(crate) fn prune(
+        &mut self,
+        old: &Outcome,
+        additions: &Additions,
+        callee: impl FnOnce() -> Callee,
+    ) -> bool {
         if additions.is_empty() || self == old {
             return false;
         }
         let whole = self.clone();
         if let (Ok(new), Ok(old)) = (&mut self.reply, &old.reply) {
+            additions.rename_reply(callee, new);
             additions.prune_reply(new, old);
         }
         // The old version may use a table without declaring it.
@@ -114,7 +122,22 @@ fn prune_action(additions: &Additions, new: &mut Action, old: &Action) {
         }
     };
     if let Some((new, old)) = call.zip(old.invocation()) {
-        additions.prune_arguments(&new.command, &mut new.args, &old.args);
+        prune_arguments(additions, &new.command, &mut new.args, &old.args);
         pruning::prune_attempt(additions, new, old);
     }
+}
+
+/// Like [`Additions::prune_arguments`], but also knows the types of a queue's items.
+pub(crate) fn prune_arguments(
+    additions: &Additions,
+    command: &str,
+    new: &mut Vec<Vec<u8>>,
+    old: &[Vec<u8>],
+) {
+    if let Some((renames, queue)) = additions.renames().zip(pushed_queue(command))
+        && let Some(item) = renames.arguments(queue, new.get(ITEM_START..).unwrap_or_default())
+    {
+        new.splice(ITEM_START.., item);
+    }
+    additions.prune_arguments(command, new, old);
 }

@@ -122,7 +122,8 @@ impl Candidate {
 
     /// The part of the new version's step that is compared with the old version's.
     pub fn comparable(&self, mut new: Progress, old: &Progress) -> Progress {
-        pruning::prune(self.guard.additions(), &mut new, old);
+        let name = self.new.command(self.number).map_or("", |spec| &spec.name);
+        pruning::prune(self.guard.additions(), name, &mut new, old);
         new
     }
 
@@ -245,8 +246,8 @@ fn use_other_revisions(old: &Progress, new: &Progress) -> bool {
 
 /// Whether a replayed round takes the logged step. Under a guard, the other version may have taken
 /// that, so either one may have additions.
-pub(super) fn repeats(replayed: &Progress, logged: &Round, additions: Option<&Additions>) -> bool {
-    let Some(additions) = additions else {
+pub(super) fn repeats(replayed: &Progress, logged: &Round, log: &Log) -> bool {
+    let Some(additions) = &log.additions else {
         return matches!(&replayed.step, Step::Waiting(calls) if are_alike(calls, &logged.calls))
             && are_operations_alike(&replayed.operations, &logged.operations);
     };
@@ -255,8 +256,8 @@ pub(super) fn repeats(replayed: &Progress, logged: &Round, additions: Option<&Ad
         operations: logged.operations.clone(),
         step: Step::Waiting(logged.calls.clone()),
     };
-    pruning::prune(additions, &mut replayed, &logged);
-    pruning::prune(additions, &mut logged, &replayed);
+    pruning::prune(additions, &log.name, &mut replayed, &logged);
+    pruning::prune(additions, &log.name, &mut logged, &replayed);
     distance(&replayed, &logged) < Distance::Different
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use vnode_wasm::app::{Cue, Cursor, Progress, RunsRounds, Turn};
 use vnode_wasm::{Guest, GuestError};
 
+use super::renaming::Renaming;
 use super::resync::Resync;
 use super::{Log, Round, comparison};
 
@@ -14,6 +15,7 @@ pub(super) struct Course {
     cursor: Cursor,
     /// Set once the replay has made other requests than the log has.
     resync: Option<Box<Resync>>,
+    renaming: Renaming,
 }
 
 impl Course {
@@ -54,7 +56,7 @@ impl Course {
             cursor.advance_clock(next.now_ms);
             let cue = Cue::Resume(&next.results);
             let turn = turn_of(log, cue, budget, is_quiet || next.is_replayed);
-            let progress = instance.run(turn, cursor)?;
+            let progress = self.renaming.run((guest, instance), turn, cursor)?;
             return resync.accept(progress, guest.descriptor());
         }
         let position = cursor.rounds();
@@ -64,10 +66,10 @@ impl Course {
         let start = Cue::Start(&log.name, &log.input);
         let cue = previous.map_or(start, |round| Cue::Resume(&round.results));
         let turn = turn_of(log, cue, budget, is_quiet || logged.is_some());
-        let progress = instance.run(turn, cursor)?;
+        let progress = self.renaming.run((guest, instance), turn, cursor)?;
         match logged {
             None => Ok(Some(progress)),
-            Some(one) if comparison::repeats(&progress, one, log.additions.as_deref()) => Ok(None),
+            Some(one) if comparison::repeats(&progress, one, log) => Ok(None),
             Some(_) => {
                 let resync = Box::new(Resync::new(log, position, guest.descriptor()));
                 self.resync

@@ -1,7 +1,10 @@
 //! Finds a new version's additions in a procedure's input, and removes them from its steps.
 
 use vnode_protocol::app::additions::Additions;
+use vnode_protocol::app::renames::Callee;
 use vnode_wasm::app::{Call, HttpResponse, Input, Progress, Step};
+
+use crate::outcome::prune_arguments;
 
 /// Whether the input has an argument, a field or a parameter that the old version does not know.
 pub(super) fn uses(additions: &Additions, procedure: &str, input: &Input) -> bool {
@@ -23,7 +26,8 @@ pub(super) fn uses(additions: &Additions, procedure: &str, input: &Input) -> boo
     }
 }
 
-pub(super) fn prune(additions: &Additions, new: &mut Progress, old: &Progress) {
+/// `procedure` is the name of the procedure whose steps these are.
+pub(super) fn prune(additions: &Additions, procedure: &str, new: &mut Progress, old: &Progress) {
     if additions.is_empty() {
         return;
     }
@@ -34,8 +38,13 @@ pub(super) fn prune(additions: &Additions, new: &mut Progress, old: &Progress) {
         (Step::Waiting(new), Step::Waiting(old)) => {
             (new.iter_mut().zip(old)).for_each(|(new, old)| prune_call(additions, new, old));
         }
-        (Step::Replied(new), Step::Replied(old)) => additions.prune_reply(new, old),
-        (Step::Responded(new), Step::Responded(old)) => prune_response(additions, new, old),
+        (Step::Replied(new), Step::Replied(old)) => {
+            additions.rename_reply(|| Callee::One(procedure.into()), new);
+            additions.prune_reply(new, old);
+        }
+        (Step::Responded(new), Step::Responded(old)) => {
+            prune_response(additions, procedure, new, old);
+        }
         _ => {}
     }
 }
@@ -43,7 +52,7 @@ pub(super) fn prune(additions: &Additions, new: &mut Progress, old: &Progress) {
 fn prune_call(additions: &Additions, new: &mut Call, old: &Call) {
     match (new, old) {
         (Call::Command(new), Call::Command(old)) => {
-            additions.prune_arguments(&new.command, &mut new.args, &old.args);
+            prune_arguments(additions, &new.command, &mut new.args, &old.args);
         }
         (Call::SignToken(new), Call::SignToken(old)) => {
             additions.prune_text(&mut new.claims, &old.claims);
@@ -52,9 +61,15 @@ fn prune_call(additions: &Additions, new: &mut Call, old: &Call) {
     }
 }
 
-fn prune_response(additions: &Additions, new: &mut HttpResponse, old: &HttpResponse) {
+fn prune_response(additions: &Additions, route: &str, new: &mut HttpResponse, old: &HttpResponse) {
     if new.body == old.body {
         return;
+    }
+    if let Some(body) = additions
+        .renames()
+        .and_then(|all| all.response(route, &new.body))
+    {
+        new.body = body.into_bytes();
     }
     additions.prune(&mut new.body, &old.body);
     for ((name, value), (_, old)) in new.headers.iter_mut().zip(&old.headers) {

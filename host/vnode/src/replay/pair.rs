@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use vnode_protocol::app::additions::Additions;
 use vnode_protocol::app::evolution::Evolution;
+use vnode_protocol::app::renames::Callee;
 use vnode_replica::entities::shared;
 use vnode_replica::history::{Call, Source};
 use vnode_ring::rollout::guard::{Distance, Example};
@@ -62,6 +63,17 @@ impl Pair {
     }
 }
 
+/// A transaction replies with an array for each of its commands.
+fn callee_of(call: &Call) -> Callee {
+    let mut commands = (call.commands.iter()).map(|one| Callee::One(one.command.clone()));
+    match call.source {
+        Source::Transaction => {
+            Callee::Several(commands.map(|one| Callee::Several(vec![one])).collect())
+        }
+        _ => commands.next().unwrap_or(Callee::Several(Vec::new())),
+    }
+}
+
 impl Replay {
     /// Runs a call, whose records have all been undone, on both versions.
     pub fn compare(&mut self, pair: &Pair, call: &Call) -> Result<Compared, Refusal> {
@@ -80,7 +92,7 @@ impl Replay {
         if new.lacks_index() {
             return Ok(Compared::Skipped);
         }
-        new.prune(&old, &pair.additions);
+        new.prune(&old, &pair.additions, || callee_of(call));
         match old.distance(&new) {
             Distance::Same => return Ok(Compared::Same),
             Distance::Reordered if self.varies(pair, call, &old)? => return Ok(Compared::Skipped),

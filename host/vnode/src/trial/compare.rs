@@ -82,12 +82,12 @@ pub(super) struct Attempt {
 
 impl Attempt {
     /// Removes the new version's additions from its outcome. Returns whether there were any.
-    pub(super) fn prune(&mut self, old: Option<&Outcome>, guard: &Guard) -> bool {
+    pub(super) fn prune(&mut self, old: Option<&Outcome>, guard: &Guard, job: &Job<'_>) -> bool {
         let Some((new, old)) = self.outcome.as_mut().zip(old) else {
             return false;
         };
         let rows = new.effects.len();
-        let is_extended = new.prune(old, guard.additions());
+        let is_extended = new.prune(old, guard.additions(), || job.callee());
         self.writes_more = new.effects.len() < rows;
         is_extended
     }

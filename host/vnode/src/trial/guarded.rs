@@ -162,7 +162,7 @@ fn serve_extended(
     runner.instance()?.state().roll_back();
     let run = |instance: &mut Instance| -> Result<_, GuestError> {
         let (prepared, mut new) = attempt(instance, job, budget)?;
-        new.prune(Some(old), guard);
+        new.prune(Some(old), guard, job);
         let agrees = new
             .outcome
             .is_some_and(|new| old.distance(&new) == Distance::Same);
@@ -230,7 +230,7 @@ fn compare_job(
     }
     let (prepared, old) = attempt(runner.instance()?, &job.for_old(guard), budget)?;
     let failed = new.is_err();
-    let is_extended = (new.as_mut()).is_ok_and(|new| new.prune(old.outcome.as_ref(), guard));
+    let is_extended = (new.as_mut()).is_ok_and(|new| new.prune(old.outcome.as_ref(), guard, job));
     let keeps_additions = guard.serves_additions()
         || is_extended && touches_additions(runner.instance()?.state(), guard, job);
     let is_extended = is_extended && keeps_additions;
@@ -333,7 +333,7 @@ pub(super) fn compare_attempts(
             let repeat = |instance: &mut Instance, is_new: bool, budget| {
                 let job = if is_new { job } else { &job.for_old(guard) };
                 let (_, mut again) = attempt(instance, job, budget).ok()?;
-                again.prune(is_new.then_some(&mismatch.old), guard);
+                again.prune(is_new.then_some(&mismatch.old), guard, job);
                 again.outcome
             };
             if !judge(

@@ -70,7 +70,7 @@ pub(super) fn execute(
     let is_strong = runner.service().is_strong();
     let run = |instance: &mut Instance| -> Result<_, GuestError> {
         let (prepared, mut new) = attempt(instance, job, budget)?;
-        new.prune(old.outcome.as_ref(), guard);
+        new.prune(old.outcome.as_ref(), guard, job);
         let done = match Next::of(&old, &new, known) {
             Next::Commit => Ok(job.commit(instance, prepared)),
             Next::CommitUnconfirmed => Ok(commit_uncompared(

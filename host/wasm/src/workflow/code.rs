@@ -1,10 +1,12 @@
 //! Runs a guest's workflows in an instance without a store. A trap there leaves the vnode's own
 //! instance alone, and only makes one workflow stuck.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use vnode_protocol::app::atomic;
+use vnode_protocol::app::renames::Callee;
 use vnode_protocol::resp::wire;
 use vnode_replica::tasks::{HttpRequest, Invocation};
 use vnode_workflow::{Action, Call, Code, Fault, Head, Log, Moment, Progress, Retry, Step, error};
@@ -31,6 +33,31 @@ pub(super) struct WorkflowInstance {
     exports: WorkflowsExport,
     /// The CPU time of the slowest recent call.
     pub(super) slowest: Duration,
+    callees: Callees,
+}
+
+/// What the open steps of a workflow call in its own service, so that their results can be
+/// translated. It stays empty unless the guest has renamed fields.
+#[derive(Default)]
+struct Callees {
+    by_step: BTreeMap<u32, Callee>,
+    steps: u32,
+}
+
+impl Callees {
+    fn note(&mut self, guest: &Guest, progress: &wit::Progress) {
+        for step in &progress.begun {
+            if let wit::Action::Call(call) = &step.action
+                && guest.is_own_service(call.service.as_deref())
+            {
+                (self.by_step).insert(self.steps, Callee::of(&call.command, &call.args));
+            }
+            self.steps = self.steps.saturating_add(1);
+        }
+        for step in &progress.abandoned {
+            self.by_step.remove(step);
+        }
+    }
 }
 
 /// The code of one workflow during one command.
@@ -146,6 +173,9 @@ impl<'a> Run<'a> {
             let progress = call(instance.exports.vnode_host_workflows(), store);
             let progress = progress.map_err(|error| failure(store, &error))?;
             store.data_mut().end_call();
+            if self.guest.renames().is_some() {
+                instance.callees.note(self.guest, &progress);
+            }
             let before = std::mem::replace(&mut self.reached, budget::thread_cpu_time());
             instance.slowest =
                 (self.reached.saturating_sub(before)).max(instance.slowest * 15 / 16);
@@ -189,6 +219,7 @@ impl<'a> Run<'a> {
             store,
             exports,
             slowest: Duration::ZERO,
+            callees: Callees::default(),
         })
     }
 
@@ -237,6 +268,11 @@ impl Code for Run<'_> {
         if !self.guest.manifest().workflows.contains_key(&name) {
             return Err(Fault::Crashed(format!("the guest has no workflow {name}")));
         }
+        if let Some(instance) = &mut self.instance {
+            instance.callees = Callees::default();
+        }
+        let translated = (self.guest.renames()).and_then(|all| all.arguments(&name, &args));
+        let args = translated.unwrap_or(args);
         self.call(Some(moment), |exports, store| {
             exports.call_start(store, &name, &args)
         })
@@ -248,8 +284,10 @@ impl Code for Run<'_> {
         result: &[u8],
         moment: Option<Moment>,
     ) -> Result<Progress, Fault> {
+        let callee = (self.instance.as_mut()).and_then(|one| one.callees.by_step.remove(&step));
+        let translated = callee.and_then(|callee| self.guest.renames()?.reply(&callee, result));
         self.call(moment, |exports, store| {
-            exports.call_resume(store, step, result)
+            exports.call_resume(store, step, translated.as_deref().unwrap_or(result))
         })
     }
 

@@ -37,6 +37,21 @@ entity! {
             Ok(plant)
         }
 
+        /// Store a plant, as a client does
+        #[write(anonymous)]
+        fn sow(&self, plant: Plant) -> Result<()> {
+            self.table()?.put(&plant).map(drop)
+        }
+
+        /// Store the plants 1 to 3 later: by a timer, a message and a queue
+        #[write(anonymous)]
+        fn defer(&self, ml: u64) -> Result<()> {
+            let (bed, plant) = (Bed(self.0.clone()), |id| Plant { id, ml });
+            effects::set_timer(self.key(), 0, bed.put(plant(1)).into_call()?)?;
+            bed.put(plant(2)).send()?;
+            nursery::push(&self.0, plant(3)).send()
+        }
+
         /// List the plants
         #[read(anonymous)]
         fn plants(&self) -> Result<Vec<Plant>> {
@@ -61,10 +76,41 @@ procedures! {
     }
 }
 
+queues! {
+    const QUEUES;
+
+    /// Store a plant
+    #[queue]
+    async fn nursery(name: String, plant: Plant) -> Result<()> {
+        Bed(name).put(plant).await.map(drop)
+    }
+}
+
+workflows! {
+    const WORKFLOWS;
+
+    /// Store a plant as number 4. After the event `go`, store its argument as 5, and the stored
+    /// results of a step and a transaction as 6 and 7
+    #[workflow(anonymous)]
+    async fn season(name: String, plant: Plant) -> Result<()> {
+        let (bed, ml) = (Bed(name), plant.ml);
+        let put = |id, ml| bed.put(Plant { id, ml });
+        let (in_transaction, _) = workflow::step("both", atomic((put(4, ml), put(4, ml)))).await?;
+        let alone = workflow::step("one", put(4, ml)).await?;
+        workflow::event::<String>("go").await?;
+        for (id, ml) in [(5, ml), (6, alone.ml), (7, in_transaction.ml)] {
+            workflow::step("later", put(id, ml)).await?;
+        }
+        Ok(())
+    }
+}
+
 app! {
     /// The service.
     pub struct Garden as "garden" = App::new()
         .entities(&[Bed::COMMANDS])
         .indexes(indexes![Plant])
-        .procedures(&[PROCEDURES]);
+        .procedures(&[PROCEDURES])
+        .queues(&[QUEUES])
+        .workflows(&[WORKFLOWS]);
 }

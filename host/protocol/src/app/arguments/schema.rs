@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use regex_lite::{Regex, RegexBuilder};
 use serde_json::{Map, Value};
 
+use crate::app::schema::resolve;
+
 /// Guests write the schemas, and references can make a small one expand without end. What lies
 /// beyond these limits is accepted.
 const DEPTH_MAX: usize = 64;
@@ -99,7 +101,8 @@ impl<'a> Validator<'a> {
             return Ok(());
         }
         require(*schema != false, || "is not allowed".into())?;
-        let referenced = schema["$ref"].as_str().and_then(|name| self.resolve(name));
+        let referenced = schema["$ref"].as_str();
+        let referenced = referenced.and_then(|name| resolve(name, self.root, self.definitions));
         for part in referenced.into_iter().chain(list(&schema["allOf"])) {
             self.visit(part, value, depth + 1)?;
         }
@@ -118,11 +121,6 @@ impl<'a> Validator<'a> {
             Value::Object(fields) => self.object(schema, fields, depth + 1),
             Value::Null | Value::Bool(_) => Ok(()),
         }
-    }
-
-    fn resolve(&self, reference: &str) -> Option<&'a Value> {
-        let own = self.root.pointer(reference.strip_prefix('#')?);
-        own.or_else(|| self.definitions.get(reference.strip_prefix("#/$defs/")?))
     }
 
     fn any_of(&mut self, alternatives: &[Value], value: &Value, depth: usize) -> Checked {

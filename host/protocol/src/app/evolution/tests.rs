@@ -5,7 +5,7 @@ use serde_json::json;
 use super::*;
 use crate::app::pattern::Pattern;
 use crate::app::{Route, Table};
-use crate::descriptor::{Aggregate, CommandKind, MergePolicy, Quorum};
+use crate::descriptor::{Aggregate, CommandKind, KeyRange, MergePolicy, Quorum};
 
 type Declared = (Descriptor, Manifest);
 
@@ -141,30 +141,82 @@ fn a_declared_rename_of_a_field_is_listed_and_harmless() {
     assert_eq!(plan(&title, &title), "");
 }
 
-#[test]
-fn a_renamed_field_in_a_call_is_harmful_and_gets_both_names() {
-    let version = |name: &str, unknown_fields: Option<bool>| {
-        let mut record = object(&format!("id:integer {name}?:string"));
-        if let Some(are_kept) = unknown_fields {
-            record["additionalProperties"] = are_kept.into();
-        }
-        let mut declared = call(2, &[("ticket", record.clone())], record.clone());
-        record["x-renamed"] = json!({name: "subject"});
-        declared.1.tables = table("t", record, &[]).1.tables;
-        declared
-    };
-    let renames = |unknown_fields| {
-        let [old, new] = ["subject", "title"].map(|name| version(name, unknown_fields));
-        Evolution::renames((&old.0, &old.1), (&new.0, &new.1))
-    };
-    let plan = plan(&version("subject", None), &version("title", None));
-    assert!(plan.contains("field ticket.subject is removed!"), "{plan}");
+/// A version whose command takes and returns the record of a table with these fields.
+fn with_record(fields: &str, renamed: Value, visibility: Visibility) -> Declared {
+    let mut record = object(fields);
+    let mut declared = call(2, &[("ticket", record.clone())], record.clone());
+    record["x-renamed"] = renamed;
+    declared.1.tables = table("t", record, &[]).1.tables;
+    let policy = declared.1.policies.entry("FILE".into()).or_default();
+    policy.visibility = visibility;
+    declared
+}
 
-    let (both, sent) = (renames(None).unwrap(), r#"{"id":1,"subject":"a"}"#);
-    let received = both.complete_arguments("FILE", &[sent.into()]).unwrap();
-    assert_eq!(received, [br#"{"id":1,"subject":"a","title":"a"}"#]);
-    assert!(both.replies.contains_key("FILE"));
-    assert!(renames(Some(true)).is_none() && renames(Some(false)).is_none());
+#[test]
+fn a_renamed_field_in_a_call_harms_only_the_clients_that_read_it() {
+    let listed = "field subject is now title; field ticket.subject is now title; \
+                  field reply.subject is now title";
+    for (visibility, mark) in [(Visibility::Internal, ""), (Visibility::Public, "!")] {
+        let old = with_record("subject:string", json!({}), visibility);
+        let new = with_record("title:string", json!({"title": "subject"}), visibility);
+        assert_eq!(plan(&old, &new), format!("{listed}{mark}"));
+
+        let additions = evolve(&old, &new).additions;
+        assert!(!additions.requires_new_replies());
+        for (sent, agrees) in [(r#"{"title":"a"}"#, true), (r#"{"title":"b"}"#, false)] {
+            let (mut args, old) = (vec![sent.into()], [br#"{"subject":"a"}"#.into()]);
+            additions.prune_arguments("FILE", &mut args, &old);
+            assert_eq!(args == old, agrees);
+        }
+    }
+}
+
+#[test]
+fn a_renamed_field_keeps_the_checks_of_its_type() {
+    let old = with_record("subject?:string", json!({}), Visibility::Internal);
+    let new = with_record(
+        "title?:number",
+        json!({"title": "subject"}),
+        Visibility::Internal,
+    );
+    assert!(plan(&old, &new).contains("ticket.subject changes from string to number!"));
+}
+
+#[test]
+fn a_name_that_passes_to_another_field_is_harmful_in_a_call() {
+    let old = with_record("a?:string b?:string", json!({}), Visibility::Internal);
+    let swapped = json!({"a": "b", "b": "a"});
+    let plan = plan(
+        &old,
+        &with_record("a?:string b?:string", swapped, Visibility::Internal),
+    );
+    assert!(
+        plan.contains("field ticket.a is now another field!"),
+        "{plan}"
+    );
+}
+
+#[test]
+fn a_renamed_argument_is_harmful_if_a_route_takes_it_by_name() {
+    let version = |name, path| {
+        let key = json!({"type": "string", "pattern": "^desk:"});
+        let text = json!({"type": "string"});
+        let (mut descriptor, mut manifest) = call(3, &[("key", key), (name, text)], json!({}));
+        descriptor.commands[0].keys = Some(KeyRange {
+            first: 1,
+            last: 1,
+            step: 1,
+            prefix: String::new(),
+        });
+        let route = Route::new("POST", Pattern::parse(path).unwrap(), "FILE".into(), true);
+        manifest.routes.push(route);
+        let manifest = manifest.finish(&descriptor).unwrap();
+        (descriptor, manifest)
+    };
+    let in_body = plan(&version("a", "/{desk}"), &version("b", "/{desk}"));
+    assert_eq!(in_body, "argument a is now b!");
+    let in_path = plan(&version("a", "/{desk}/{a}"), &version("b", "/{desk}/{b}"));
+    assert_eq!(in_path, "argument a is now b");
 }
 
 #[test]

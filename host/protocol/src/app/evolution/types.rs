@@ -8,14 +8,14 @@ use serde_json::Value;
 
 use super::{Change, Evolution, paired};
 use crate::app::Manifest;
-use crate::app::renames::RenamedType;
+use crate::app::schema::{list, properties, resolve};
 
 /// The schema of any value, which also stands for a type that is not described.
 pub(super) static ANY: Value = Value::Bool(true);
 
 /// The keyword with which the schema of a table's records gives the stored name of each field that
 /// has been renamed.
-pub(super) const RENAMED: &str = "x-renamed";
+const RENAMED: &str = "x-renamed";
 
 /// Guests write the schemas, and references can make a small one expand without end.
 const DEPTH_MAX: usize = 32;
@@ -34,6 +34,17 @@ pub(super) enum Flow {
     Record,
 }
 
+/// Who sends the input of a call, and reads its reply.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Callers {
+    /// Only the service itself.
+    Internal,
+    /// Also clients and other services.
+    Clients,
+    /// The HTTP clients of a route, which may submit a form.
+    Web,
+}
+
 /// A JSON type, with the literal or tag that narrows it. That is empty if there is none.
 type Kind<'a> = (&'a str, String);
 /// The alternatives of a schema.
@@ -44,9 +55,13 @@ pub(super) struct Comparer<'a> {
     pub(super) found: Evolution,
     /// What the next changes belong to.
     pub(super) subject: String,
+    /// Who calls that subject.
+    pub(super) callers: Callers,
     manifests: [&'a Manifest; 2],
     /// The old and the new name of each renamed field in the tables compared so far.
-    renamed: BTreeSet<[&'a str; 2]>,
+    pub(super) renamed: BTreeSet<[&'a str; 2]>,
+    /// The names that a table passes from one of its fields to another.
+    reused: BTreeSet<&'a str>,
     steps: usize,
 }
 
@@ -57,7 +72,6 @@ struct Walk<'a> {
     /// Ends recursion, and reports a named type only once.
     seen: BTreeSet<[*const Value; 2]>,
     depth: usize,
-    renamed: Vec<RenamedType>,
 }
 
 impl<'a> Comparer<'a> {
@@ -65,8 +79,10 @@ impl<'a> Comparer<'a> {
         Comparer {
             found: Evolution::default(),
             subject: String::new(),
+            callers: Callers::Clients,
             manifests,
             renamed: BTreeSet::new(),
+            reused: BTreeSet::new(),
             steps: 0,
         }
     }
@@ -96,23 +112,15 @@ impl<'a> Comparer<'a> {
         }
     }
 
-    /// Compares the old and the new schema of the value that `path` names. Returns the types in
-    /// it that have a renamed field of a table.
-    pub(super) fn compare(
-        &mut self,
-        flow: Flow,
-        path: &str,
-        roots: [&'a Value; 2],
-    ) -> Vec<RenamedType> {
+    /// Compares the old and the new schema of the value that `path` names.
+    pub(super) fn compare(&mut self, flow: Flow, path: &str, roots: [&'a Value; 2]) {
         let mut walk = Walk {
             flow,
             roots,
             seen: BTreeSet::new(),
             depth: 0,
-            renamed: Vec::new(),
         };
         self.compare_types(&mut walk, path, roots);
-        walk.renamed
     }
 
     fn compare_types(&mut self, walk: &mut Walk<'a>, path: &str, [old, new]: [&'a Value; 2]) {
@@ -154,26 +162,31 @@ impl<'a> Comparer<'a> {
 
     fn compare_fields(&mut self, walk: &mut Walk<'a>, path: &str, objects: [&'a Value; 2]) {
         let ([old, new], flow) = (objects, walk.flow);
-        // A renamed field of a record is compared under the name that it is stored with.
         let [from, to] = walk
             .roots
             .map(|root| root.get(RENAMED).filter(|_| path.is_empty()));
         let sides = [(old, from), (new, to)];
-        let required = sides.map(|(object, renamed)| {
-            let names = list(object, "required").iter().filter_map(Value::as_str);
-            BTreeSet::from_iter(names.map(|name| stored_name(renamed, name)))
-        });
-        let fields = sides.map(|(object, renamed)| {
-            properties(object).map(move |(name, field)| (stored_name(renamed, name), field))
-        });
         if from != to {
             self.note_renames(sides);
         }
         let renamed = match flow {
-            Flow::Record => Vec::new(),
+            Flow::Record => BTreeMap::new(),
             Flow::Input | Flow::Reply => self.renames_in(objects),
         };
-        walk.renamed.extend(renamed_type(objects, &renamed));
+        // A renamed field is compared under its stored name in a record, and under its old name in
+        // a call.
+        let key = |stored_names, name: &'a str| match renamed.iter().find(|(_, new)| **new == name)
+        {
+            Some((&old, _)) => old,
+            None => stored_name(stored_names, name),
+        };
+        let required = sides.map(|(object, stored_names)| {
+            let names = list(object, "required").iter().filter_map(Value::as_str);
+            BTreeSet::from_iter(names.map(|name| key(stored_names, name)))
+        });
+        let fields = sides.map(|(object, stored_names)| {
+            properties(object).map(move |(name, field)| (key(stored_names, name), field))
+        });
         for (name, fields) in paired(fields) {
             self.steps += 1;
             let dot = if path.is_empty() { "" } else { "." };
@@ -204,8 +217,7 @@ impl<'a> Comparer<'a> {
                 }
                 [_, None] => {
                     let harm = match flow {
-                        Flow::Input => (renamed.iter().any(|[old, _]| *old == name))
-                            .then_some("a value that is sent under this name will be lost"),
+                        Flow::Input => None,
                         Flow::Reply => Some("its callers may need it"),
                         Flow::Record if !dot.is_empty() => Some("the records lose it"),
                         Flow::Record => Some(
@@ -221,6 +233,9 @@ impl<'a> Comparer<'a> {
                 }
                 [Some(old), Some(new)] => {
                     additions.common.insert(name.to_owned());
+                    if flow != Flow::Record {
+                        self.note_other_name(flow, &path, name, &renamed);
+                    }
                     if lacking.is_some() {
                         self.note(&format!("field {path} becomes required"), lacking);
                     }
@@ -235,27 +250,58 @@ impl<'a> Comparer<'a> {
         let names = sides.map(|(object, renamed)| {
             properties(object).map(move |(name, _)| (stored_name(renamed, name), name))
         });
+        let has_in_both = |name: &str| sides.iter().all(|(object, _)| has(object, name));
         for names in paired(names).into_values() {
             if let [Some(old), Some(new)] = names
                 && old != new
             {
+                let reused = [old, new].into_iter().filter(|name| has_in_both(name));
+                self.reused.extend(reused.map(String::as_str));
                 self.renamed.insert([old, new]);
                 self.note(&format!("field {old} is now {new}"), None);
             }
         }
     }
 
-    /// The renamed fields of tables that an object loses under one name and gains under the other.
-    fn renames_in(&self, objects: [&Value; 2]) -> Vec<[&'a str; 2]> {
-        let owners = |name: &str| {
-            objects.map(|one| {
-                one.get("properties")
-                    .is_some_and(|all| all.get(name).is_some())
-            })
+    /// The new name of each renamed field of a table, if an object loses the old name and gains
+    /// the new one. The host [translates](crate::app::renames) these.
+    fn renames_in(&self, objects: [&Value; 2]) -> BTreeMap<&'a str, &'a str> {
+        let moves = |name: &str, owners: [bool; 2]| {
+            !self.reused.contains(name) && objects.map(|one| has(one, name)) == owners
         };
-        let moves =
-            |[old, new]: &[&str; 2]| owners(old) == [true, false] && owners(new) == [false, true];
-        self.renamed.iter().copied().filter(moves).collect()
+        let renamed = self.renamed.iter().map(|&[old, new]| (old, new));
+        renamed
+            .filter(|(old, new)| moves(old, [true, false]) && moves(new, [false, true]))
+            .collect()
+    }
+
+    /// Notes a field of an argument or a reply whose name changes, or now means another field.
+    fn note_other_name(
+        &mut self,
+        flow: Flow,
+        path: &str,
+        name: &str,
+        new_names: &BTreeMap<&str, &str>,
+    ) {
+        if self.reused.contains(name) {
+            let harm = "the two versions would mix up the fields; rename the field in one deploy, \
+                        and reuse its name in a later one";
+            return self.note(&format!("field {path} is now another field"), Some(harm));
+        }
+        let Some(new) = new_names.get(name) else {
+            return;
+        };
+        let harm = match (flow, self.callers) {
+            (Flow::Reply, Callers::Clients | Callers::Web) => {
+                Some("its clients must read the new name")
+            }
+            (Flow::Input, Callers::Web) => {
+                self.add_field(flow, new);
+                Some("JSON may still use the old name, but a form must send the new one")
+            }
+            _ => None,
+        };
+        self.note(&format!("field {path} is now {new}"), harm);
     }
 
     /// Compares the members of lists, maps and tuples.
@@ -289,12 +335,7 @@ impl<'a> Comparer<'a> {
             let kinds = kinds_of(schema);
             self.steps += 1 + kinds.len() + properties(schema).count() + union.clone().count();
             if let Some(reference) = schema.get("$ref").and_then(Value::as_str) {
-                let shared = || {
-                    manifest
-                        .definitions
-                        .get(reference.strip_prefix("#/$defs/")?)
-                };
-                let target = root.pointer(reference.strip_prefix('#')?).or_else(shared)?;
+                let target = resolve(reference, root, &manifest.definitions)?;
                 unvisited.extend(resolved.insert(reference).then_some(target));
             } else if kinds.is_empty() {
                 union.clone().next()?;
@@ -307,31 +348,8 @@ impl<'a> Comparer<'a> {
     }
 }
 
-/// `None` unless both versions drop unknown fields. A strict type would refuse the second name, and
-/// one that keeps unknown fields could pass on an outdated value under it.
-fn renamed_type(objects: [&Value; 2], names: &[[&str; 2]]) -> Option<RenamedType> {
-    let drops_unknown = |object: &&Value| object.get("additionalProperties").is_none();
-    (!names.is_empty() && objects.iter().all(drops_unknown)).then(|| RenamedType {
-        fields: objects.map(|one| properties(one).map(|(name, _)| name.clone()).collect()),
-        required: objects.map(|one| {
-            let names = list(one, "required").iter().filter_map(Value::as_str);
-            names.map(String::from).collect()
-        }),
-        names: names.iter().map(|pair| pair.map(String::from)).collect(),
-    })
-}
-
-fn list<'a>(schema: &'a Value, keyword: &str) -> &'a [Value] {
-    match schema.get(keyword) {
-        Some(Value::Array(items)) => items,
-        Some(one) => std::slice::from_ref(one),
-        None => &[],
-    }
-}
-
-fn properties(schema: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    let fields = schema.get("properties").and_then(Value::as_object);
-    fields.into_iter().flatten()
+fn has(object: &Value, field: &str) -> bool {
+    (object.get("properties")).is_some_and(|all| all.get(field).is_some())
 }
 
 fn stored_name<'a>(renamed: Option<&'a Value>, name: &'a str) -> &'a str {

@@ -1,108 +1,201 @@
+use serde_json::json;
+
 use super::*;
+use crate::app::Table;
 
-/// `PUT` takes a ticket as its second argument, and `GET` returns tickets.
-fn renames() -> Renames {
-    let set = |names: &str| BTreeSet::from_iter(names.split(' ').map(String::from));
-    let ticket = || RenamedType {
-        fields: [set("id subject parent"), set("id headline parent")],
-        required: [set("id"), set("id")],
-        names: vec![["subject", "headline"].map(String::from)],
+/// A version that calls the stored field `subject` by `name`. `PUT` takes a key and `argument`,
+/// and returns a list of tickets.
+fn version(name: &str, argument: Schema) -> Manifest {
+    let ticket = json!({
+        "type": "object",
+        "properties": {name: {"type": "string"}, "parent": {"$ref": "#/$defs/Ticket"}},
+    });
+    let mut record = ticket.clone();
+    if name != "subject" {
+        record["x-renamed"] = json!({name: "subject"});
+    }
+    let signature = Signature {
+        parameters: vec![
+            ("key".into(), json!({"type": "string"})),
+            ("body".into(), argument),
+        ],
+        reply: json!({"type": "array", "items": ticket_type()}),
     };
-    Renames {
-        arguments: [("PUT".into(), [(1, vec![ticket()])].into())].into(),
-        replies: [("GET".into(), vec![ticket()])].into(),
+    let indexes = Vec::new();
+    Manifest {
+        signatures: [("PUT".into(), signature)].into(),
+        definitions: [("Ticket".into(), ticket)].into(),
+        tables: [("tickets".into(), Table { record, indexes })].into(),
+        ..Manifest::default()
     }
 }
 
-fn argument(json: &str) -> String {
-    let args = renames().complete_arguments("PUT", &[json.into(), json.into()]);
-    let [key, ticket] = <[_; 2]>::try_from(args.unwrap()).unwrap();
-    assert_eq!(key, json.as_bytes());
-    String::from_utf8(ticket).unwrap()
+fn ticket_type() -> Schema {
+    json!({"$ref": "#/$defs/Ticket"})
 }
 
-fn reply(command: &str, reply: &str) -> String {
-    let mut bytes = Vec::from(reply);
-    renames().complete_reply(command, &mut bytes);
-    String::from_utf8(bytes).unwrap()
+fn renames(argument: Schema) -> Renames {
+    Renames::of(&version("title", argument), &FieldNames::default()).unwrap()
+}
+
+/// What the guest reads, if it is sent `json` as both its key and its argument.
+fn read(renames: &Renames, json: &str) -> String {
+    let Some(args) = renames.arguments("put", &[json, json]) else {
+        return json.into();
+    };
+    assert_eq!(args[0], json.as_bytes());
+    String::from_utf8(args[1].clone()).unwrap()
 }
 
 #[test]
-fn a_record_of_either_version_gets_the_other_name() {
-    for (sent, received) in [
+fn only_the_key_of_a_renamed_field_changes() {
+    let renames = renames(ticket_type());
+    for (sent, expected) in [
+        (r#"{"subject":"subject"}"#, r#"{"title":"subject"}"#),
         (
-            r#"{"id":1,"subject":"é"}"#,
-            r#"{"id":1,"subject":"é","headline":"é"}"#,
+            r#" { "n": 12345678901234567890.50, "subject" : "é" } "#,
+            r#" { "n": 12345678901234567890.50, "title" : "é" } "#,
         ),
         (
-            r#"{"headline":[],"id":1}"#,
-            r#"{"headline":[],"subject":[],"id":1}"#,
-        ),
-        (
-            r#"[0, {"parent":{"id":1,"subject":2} ,"id":3}, 4]"#,
-            r#"[0,{"parent":{"id":1,"subject":2,"headline":2},"id":3},4]"#,
-        ),
-        (
-            r#"{"id":123456789012345678901234567890,"subject":0.10}"#,
-            r#"{"id":123456789012345678901234567890,"subject":0.10,"headline":0.10}"#,
+            r#"{"parent":{"subject":"a"},"subject":"b"}"#,
+            r#"{"parent":{"title":"a"},"title":"b"}"#,
         ),
     ] {
-        assert_eq!(argument(sent), received);
+        assert_eq!(read(&renames, sent), expected);
+    }
+    for unchanged in [
+        r#"{"subject":"a","title":"b"}"#,
+        r#"{"other":{"subject":"a"}}"#,
+        r#"{"title":"{\"subject\":1}"}"#,
+        r#"[{"subject":"a"}]"#,
+        r#"{"subject":"#,
+        "subject",
+    ] {
+        assert_eq!(
+            renames.arguments("PUT", &["", unchanged]),
+            None,
+            "{unchanged}"
+        );
     }
 }
 
 #[test]
-fn nested_renamed_fields_are_copied_only_once() {
-    let json = |name: &str, depth| {
-        format!(r#"{{"id":1,"{name}":"#).repeat(depth) + "0" + &"}".repeat(depth)
-    };
-    let (old, new) = (json("subject", 20), json("headline", 20));
-    let both = format!(r#"{{"id":1,"subject":{old},"headline":{new}}}"#);
-    assert_eq!(argument(&json("subject", 21)), both);
+fn the_declared_type_decides_which_objects_are_translated() {
+    let (ticket, text) = (ticket_type(), json!({"type": "string"}));
+    let mail = json!({"properties": {"kind": {"const": "mail"}, "subject": text}});
+    let tagged = json!({"properties": {"kind": {"const": "ticket"}, "title": text}});
+    let strict = json!({"properties": {"title": text}, "additionalProperties": false});
+    let map = json!({"type": "object", "additionalProperties": ticket});
+    let nullable = json!({"anyOf": [{"type": "null"}, {"enum": ["none"]}, ticket]});
+    let private = json!({"$ref": "#/$defs/Own", "$defs": {"Own": strict}});
+    let pair = json!({"prefixItems": [mail, ticket]});
+    let union = json!({"oneOf": [mail, tagged]});
+    // `S` stays `subject`, and `T` becomes `title`.
+    for (schema, value) in [
+        (&strict, r#"{"T":"a"}"#),
+        (&private, r#"{"T":"a"}"#),
+        (&nullable, r#"{"T":"a"}"#),
+        (&map, r#"{"S":{"T":"a"}}"#),
+        (&pair, r#"[{"S":"a"},{"T":"b"}]"#),
+        (&union, r#"{"S":"a","kind":"mail"}"#),
+        (&union, r#"{"T":"a","kind":"ticket"}"#),
+        (
+            &json!({"anyOf": [ticket, {"type": "object"}]}),
+            r#"{"S":"a"}"#,
+        ),
+        (&json!({}), r#"{"S":"a"}"#),
+    ] {
+        let spell = |renamed| value.replace('S', "subject").replace('T', renamed);
+        let received = read(&renames(schema.clone()), &spell("subject"));
+        assert_eq!(received, spell("title"), "{schema}");
+    }
+}
 
-    let member = |name: &str| format!("${}\r\n{name}\r\n", name.len());
-    let id = member("id") + ":1\r\n";
-    let map = |name, depth| format!("%2\r\n{id}{}", member(name)).repeat(depth) + "_\r\n";
-    let [old, new] = ["subject", "headline"].map(|name| member(name) + &map(name, 3));
+#[test]
+fn each_version_reads_the_names_of_all_the_others() {
+    let names = ["subject", "headline", "überschrift"];
+    let versions = names.map(|name| version(name, ticket_type()));
+    let mut config = BTreeMap::new();
+    for [old, new] in versions.array_windows() {
+        let updated = FieldNames::update(&config, [old, new]).unwrap();
+        config.insert(FieldNames::KEY.to_owned(), updated);
+        assert_eq!(FieldNames::update(&config, [new, old]), None);
+    }
+    for (own, manifest) in names.iter().zip(&versions) {
+        let renames = Renames::of(manifest, &FieldNames::read(&config)).unwrap();
+        for sent in ["subject", "headline", r"\u00fcberschrift"] {
+            let received: Schema = read(&renames, &format!(r#"{{"{sent}":1}}"#))
+                .parse()
+                .unwrap();
+            assert_eq!(received, json!({*own: 1}));
+        }
+    }
+    let oldest = Renames::of(&versions[0], &FieldNames::read(&config)).unwrap();
+    let both = r#"{"headline":1,"überschrift":2}"#;
+    assert_eq!(read(&oldest, both), r#"{"subject":1,"überschrift":2}"#);
+}
+
+#[test]
+fn a_guest_needs_no_translation_without_another_name_for_a_field() {
+    let mut old = version("subject", ticket_type());
+    assert!(Renames::of(&old, &FieldNames::default()).is_none());
+    assert_eq!(FieldNames::update(&BTreeMap::new(), [&old, &old]), None);
+
+    // After a rollback, the name is used for a new field.
+    let names = FieldNames::default().with(&version("title", ticket_type()));
+    old.tables.get_mut("tickets").unwrap().record["properties"]["title"] = json!({});
+    assert!(Renames::of(&old, &names).is_none());
+}
+
+#[test]
+fn replies_are_translated_as_maps_and_as_json() {
+    let renames = renames(json!({}));
+    let reply = |callee: &Callee, value: Value| {
+        let mut bytes = Vec::new();
+        value.encode(Protocol::Resp3, &mut bytes);
+        let translated = renames.reply(callee, &bytes)?;
+        Some(Value::parse(&translated, &ReplyLimits::default()).unwrap())
+    };
+    let map = |name: &str| Value::Array(vec![Value::Map(vec![(Value::bulk(name), Value::Int(1))])]);
+    let text = |name: &str| format!(r#"[{{"{name}":1}}]"#);
+    let json = |name: &str| Value::Verbatim {
+        format: *b"txt",
+        text: text(name),
+    };
+
+    let put = Callee::of("PUT", &[]);
+    assert_eq!(reply(&put, map("subject")), Some(map("title")));
+    assert_eq!(reply(&put, json("subject")), Some(json("title")));
+    assert_eq!(reply(&put, Value::bulk(text("subject"))), None);
+    assert_eq!(reply(&put, Value::error("ERR", "subject")), None);
+
+    let words = ["0", "PUT", "0", "OTHER", "0", "PUT"].map(Vec::from);
+    let replies = |name| Value::Array(vec![map(name), map("subject"), json(name)]);
+    let transaction = Callee::of(ATOMIC, &words);
     assert_eq!(
-        reply("GET", &map("subject", 4)),
-        format!("%3\r\n{id}{old}{new}")
+        reply(&transaction, replies("subject")),
+        Some(replies("title"))
     );
 }
 
 #[test]
-fn other_values_stay_as_they_are() {
-    let deep = format!("{}{}", "[".repeat(10_000), "]".repeat(10_000));
-    for json in [
-        r#"{"id":1}"#,
-        r#"{"subject":"no id"}"#,
-        r#"{"id":1,"subject":"another type","to":2}"#,
-        r#"{"id":1,"subject":1,"headline":2}"#,
-        r#"["{\"id\":1,\"subject\":2}"]"#,
-        r#"{"id":1,"subject":"#,
-        "",
-        &deep,
-    ] {
-        assert_eq!(argument(json), json);
-    }
-    assert_eq!(renames().complete_arguments("GET", &[]), None);
-}
-
-#[test]
-fn replies_get_the_other_name_in_maps_and_verbatim_json() {
-    let members = "$2\r\nid\r\n:1\r\n$7\r\nsubject\r\n:2\r\n";
-    let map = format!("*1\r\n%2\r\n{members}");
-    let completed = format!("*1\r\n%3\r\n{members}$8\r\nheadline\r\n:2\r\n");
-    assert_eq!(reply("get", &map), completed);
-    assert_eq!(reply(ATOMIC, &map), completed);
-    assert_eq!(reply("PUT", &map), map);
-
-    let verbatim = |json: &str| format!("={}\r\ntxt:{json}\r\n", json.len() + 4);
-    let json = r#"{"id":1,"headline":2}"#;
+fn endless_types_and_deep_values_are_bounded() {
+    let endless = json!({"anyOf": [{"$ref": "#"}, ticket_type()]});
     assert_eq!(
-        reply("GET", &verbatim(json)),
-        verbatim(r#"{"id":1,"headline":2,"subject":2}"#)
+        read(&renames(endless), r#"{"subject":1}"#),
+        r#"{"title":1}"#
     );
-    let text = format!("${}\r\n{json}\r\n", json.len());
-    assert_eq!(reply("GET", &text), text);
+
+    let nested = |name: &str, depth| {
+        r#"{"parent":"#.repeat(depth) + &json!({name: 1}).to_string() + &"}".repeat(depth)
+    };
+    let renames = renames(ticket_type());
+    assert_eq!(
+        read(&renames, &nested("subject", 120)),
+        nested("title", 120)
+    );
+    assert_eq!(
+        read(&renames, &nested("subject", 2000)),
+        nested("subject", 2000)
+    );
 }

@@ -171,7 +171,7 @@ impl<'a> Calls<'a> {
     /// Runs calls concurrently, and returns one RESP3 value for each.
     pub(super) async fn run(&self, calls: &[Call]) -> Vec<Vec<u8>> {
         let ready = Vec::from_iter(calls.iter().map(|call| self.ready(call)));
-        let running = std::iter::zip(ready, calls).map(|(ready, call)| async move {
+        let running = ready.into_iter().map(|ready| async move {
             // A host function or a refused call makes the result uncacheable. The other kinds of
             // calls decide about caching where they run.
             if matches!(ready, Ok(Ready::Function(_)) | Err(_)) {
@@ -186,27 +186,13 @@ impl<'a> Calls<'a> {
                 Ok(Ready::Function(function)) => Box::pin(self.run_function(function)).await,
                 Err(failure) => Err(failure),
             };
-            let mut result = result.unwrap_or_else(|failure| reply::encode(&failure));
-            self.add_renamed_fields(call, &mut result);
+            let result = result.unwrap_or_else(|failure| reply::encode(&failure));
             if let Some(tracked) = self.tracked.get().filter(|_| result.starts_with(b"-")) {
                 tracked.lock().reads.note_result(&result);
             }
             result
         });
         join_all(running.collect()).await
-    }
-
-    /// Makes a reply readable for both versions of a rollout that renames a field. A client that
-    /// calls the command itself gets the reply unchanged.
-    pub(super) fn add_renamed_fields(&self, call: &Call, reply: &mut Vec<u8>) {
-        if let Call::Command(call) = call
-            && !self.is_whole_request
-            && let Ok(service) = self.service_of(call)
-            && let Some(renames) =
-                (self.runtime.registry.command_table()).renames(service.index.into())
-        {
-            renames.complete_reply(&call.command, reply);
-        }
     }
 
     fn ready<'c>(&self, call: &'c Call) -> Result<Ready<'c>, Failure> {
@@ -271,9 +257,6 @@ impl<'a> Calls<'a> {
         if let Liveness::Query(_) = self.liveness {
             query::check(service, spec)?;
         }
-        let renames = table.renames(target.service);
-        let completed = renames.and_then(|all| all.complete_arguments(&spec.name, args));
-        let args = completed.as_deref().unwrap_or(args);
         let limits = &runtime.limits.requests;
         if args.len() >= limits.args_max
             || args.iter().any(|arg| arg.len() > limits.arg_bytes_max)

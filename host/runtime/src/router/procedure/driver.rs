@@ -266,9 +266,7 @@ impl Procedure<'_> {
             self.wait_for(committing).await
         };
         match sequel {
-            Sequel::Resume(mut result) => {
-                (round.calls.iter())
-                    .for_each(|one| self.calls.add_renamed_fields(one, &mut result));
+            Sequel::Resume(result) => {
                 let bytes = result.len();
                 round.results.push(result);
                 Event::Decided(bytes)

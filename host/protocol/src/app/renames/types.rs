@@ -1,0 +1,122 @@
+//! Follows a value through its JSON Schema, to find the declared type of each part.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value as Schema;
+
+use super::DEPTH_MAX;
+use crate::app::schema::{list, properties, resolve};
+
+/// Guests write the schemas. A union with more parts than this is treated as undescribed.
+const PARTS_MAX: usize = 1024;
+
+type Definitions = BTreeMap<String, Schema>;
+
+/// The type of one part of a value.
+pub(super) struct Type<'a> {
+    /// The alternatives, without references and unions.
+    variants: Vec<&'a Schema>,
+    root: &'a Schema,
+    definitions: &'a Definitions,
+    depth: usize,
+}
+
+impl<'a> Type<'a> {
+    /// The type of a whole value. `None` if the schema does not describe it.
+    pub(super) fn of(root: &'a Schema, definitions: &'a Definitions) -> Option<Type<'a>> {
+        let outer = Type {
+            variants: Vec::new(),
+            root,
+            definitions,
+            depth: 0,
+        };
+        outer.inner(vec![root])
+    }
+
+    /// The type of an array's item.
+    pub(super) fn item(&self, nth: usize) -> Option<Type<'a>> {
+        let item = |one: &&'a Schema| list(one, "prefixItems").get(nth).or(one.get("items"));
+        self.inner(self.variants.iter().filter_map(item).collect())
+    }
+
+    /// Narrows the type to the variants that an object may have. `text_of` returns one of its
+    /// members if that is a string, as the tag of a union is.
+    pub(super) fn object(&self, text_of: impl Fn(&str) -> Option<String>) -> Type<'a> {
+        let may_match = |variant: &&Schema| {
+            let kinds = list(variant, "type");
+            let mut tags = properties(variant)
+                .filter_map(|(name, field)| Some((field.get("const")?.as_str()?, text_of(name)?)));
+            let is_literal = variant.get("enum").or(variant.get("const")).is_some();
+            (kinds.is_empty() && !is_literal || kinds.iter().any(|kind| kind == "object"))
+                && tags.all(|(expected, actual)| expected == actual)
+        };
+        Type {
+            variants: self.variants.iter().copied().filter(may_match).collect(),
+            ..*self
+        }
+    }
+
+    /// The type of an object's member.
+    pub(super) fn member(&self, name: &str) -> Option<Type<'a>> {
+        let member = |one: &&'a Schema| field(one, name).or(one.get("additionalProperties"));
+        self.inner(self.variants.iter().filter_map(member).collect())
+    }
+
+    /// Whether a variant has a field of this name.
+    pub(super) fn declares(&self, name: &str) -> bool {
+        self.variants.iter().any(|one| field(one, name).is_some())
+    }
+
+    /// Whether a key has a meaning in some variant: as a field, or because that is a map.
+    pub(super) fn takes(&self, key: &str) -> bool {
+        self.declares(key) || (self.variants.iter()).any(|one| one.get("properties").is_none())
+    }
+
+    fn inner(&self, mut unvisited: Vec<&'a Schema>) -> Option<Type<'a>> {
+        let (mut variants, mut references) = (Vec::new(), BTreeSet::new());
+        for _ in 0..PARTS_MAX {
+            let Some(schema) = unvisited.pop() else {
+                let depth = self.depth + 1;
+                return (depth <= DEPTH_MAX && !variants.is_empty()).then_some(Type {
+                    variants,
+                    depth,
+                    ..*self
+                });
+            };
+            let others = unvisited.len();
+            let parts = ["anyOf", "oneOf", "allOf"].map(|keyword| list(schema, keyword));
+            unvisited.extend(parts.into_iter().flatten());
+            let is_union = unvisited.len() > others;
+            if let Some(reference) = schema.get("$ref").and_then(Schema::as_str) {
+                let target = resolve(reference, self.root, self.definitions)?;
+                unvisited.extend(references.insert(reference).then_some(target));
+            } else if *schema != false && (!is_union || schema.get("properties").is_some()) {
+                variants.push(schema);
+            }
+        }
+        None
+    }
+}
+
+fn field<'a>(object: &'a Schema, name: &str) -> Option<&'a Schema> {
+    object.get("properties")?.get(name)
+}
+
+/// Whether an object anywhere in a schema has a field with one of these names.
+pub(super) fn has_field(root: &Schema, definitions: &Definitions, names: &BTreeSet<&str>) -> bool {
+    let (mut unvisited, mut references) = (vec![root], BTreeSet::new());
+    while let Some(schema) = unvisited.pop() {
+        if properties(schema).any(|(name, _)| names.contains(&**name)) {
+            return true;
+        }
+        let reference = schema.get("$ref").and_then(Schema::as_str);
+        let reference = reference.filter(|one| references.insert(*one));
+        unvisited.extend(reference.and_then(|one| resolve(one, root, definitions)));
+        match schema {
+            Schema::Object(members) => unvisited.extend(members.values()),
+            Schema::Array(items) => unvisited.extend(items),
+            _ => {}
+        }
+    }
+    false
+}
