@@ -173,10 +173,8 @@ impl Table {
             .take(4)
             .find_map(|schema| schema.get("properties")?.as_object());
         fields.into_iter().flatten().map(|(name, field)| {
-            let stored = root
-                .get("x-renamed")
-                .and_then(|all| all.get(name)?.as_str());
-            (name.as_str(), stored.unwrap_or(name), field.get("default"))
+            let stored = schema::stored_name(root.get(schema::RENAMED), name);
+            (name.as_str(), stored, field.get("default"))
         })
     }
 }

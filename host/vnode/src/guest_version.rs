@@ -16,6 +16,7 @@ use vnode_protocol::descriptor::{CommandSpec, Details, Quorum};
 use vnode_ring::rollout::gate::Sample;
 use vnode_wasm::{Guest, workflow};
 
+use crate::field_names::NameWatch;
 use crate::procedure_pool::ProcedurePool;
 use crate::request::Consistency;
 use crate::runaways::Runaways;
@@ -32,6 +33,8 @@ pub struct GuestVersion {
     /// Limits the commands and procedures that keep timing out.
     #[doc(hidden)]
     pub runaways: Runaways,
+    /// Tells whether the service has renamed a field since this copy was configured.
+    pub(crate) field_names: NameWatch,
     /// The traps and timeouts of each command and procedure, by number.
     failures: Streaks<u16>,
     /// The commands that keep being refused for an incomplete index.
@@ -69,7 +72,7 @@ struct CommandInfo {
 impl GuestVersion {
     /// Creates a version of a service whose commands are `known`, indexed by command number.
     pub(super) fn new(
-        guest: Arc<Guest>,
+        (guest, field_names): (Arc<Guest>, NameWatch),
         known: &[CommandSpec],
         replication: Replication,
         within: Duration,
@@ -103,6 +106,7 @@ impl GuestVersion {
             version: guest.descriptor().version.as_str().into(),
             digest: guest.digest().into(),
             guest,
+            field_names,
             procedures: ProcedurePool::new(executors),
             runaways: Runaways::default(),
             failures: Streaks::default(),
@@ -146,7 +150,7 @@ impl GuestVersion {
     /// Returns a copy of this version that uses other settings and shares the same counters.
     pub(super) fn reconfigured(
         &self,
-        guest: Arc<Guest>,
+        (guest, field_names): (Arc<Guest>, NameWatch),
         replication: Replication,
         within: Duration,
     ) -> GuestVersion {
@@ -176,6 +180,7 @@ impl GuestVersion {
             counters: Arc::clone(&self.counters),
             shared_memory_bytes: AtomicUsize::new(0),
             guest,
+            field_names,
         }
     }
 

@@ -46,6 +46,7 @@ mod contained;
 mod dry_run;
 mod excerpt;
 pub mod failure;
+mod field_names;
 mod figures;
 mod files;
 mod frames;

@@ -12,7 +12,7 @@ use self::checker::{backward_imports, imports, rank, sources};
 const ORDER: &str = "
     args trace spans stats failure request seeds order op caller tag strong replica origin atomic
     retry runaways excerpt outcome streaks memory_budget procedure_pool
-    guest_version figures guard comparison service procedure
+    field_names guest_version figures guard comparison service procedure
     dry_run runner rooms transaction tasks backup files index_update history stored_reply
     rows serial cold job replay touched shared_instances frames trial replication commit
     typed participant contained turn batch admission vnode call compat golden";

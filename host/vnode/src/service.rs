@@ -21,6 +21,7 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use vnode_access::app::keyring::Keyring;
 use vnode_config::Replication;
 use vnode_protocol::app::files::Files;
+use vnode_protocol::app::renames::FieldNames;
 use vnode_protocol::app::{Policy, Visibility};
 use vnode_protocol::descriptor::{CommandSpec, Quorum};
 use vnode_replica::entities::shared;
@@ -39,6 +40,7 @@ pub use self::guest_stats::GuestStats;
 use self::quota::QuotaMeter;
 use self::traffic::Traffic;
 use crate::atomic::Tally;
+use crate::field_names::NameWatch;
 use crate::guard::Guard;
 use crate::guest_version::{Counters, GuestVersion, consistency};
 use crate::request::Consistency;
@@ -148,6 +150,7 @@ struct Known {
     name: String,
     settings: Settings,
     secrets: ReadableSecrets,
+    field_names: NameWatch,
     request_timeout: Duration,
     executors: usize,
     /// The commands of all guest versions, indexed by command number. Each has the spec from the
@@ -196,6 +199,7 @@ impl Service {
             name: name.to_owned(),
             settings: spec.settings,
             secrets: ReadableSecrets::default(),
+            field_names: NameWatch::default(),
             request_timeout: spec.request_timeout,
             executors: spec.executors,
             commands: Vec::new(),
@@ -203,6 +207,7 @@ impl Service {
             base: guest.digest().into(),
             counters: Vec::new(),
         };
+        (known.field_names).update(FieldNames::read(&known.settings.config));
         let first = known.add(guest);
         Service {
             index,
@@ -636,9 +641,10 @@ impl Known {
 
     /// Replaces every loaded version by a copy with the present settings and secrets.
     fn reconfigure(&mut self) {
+        (self.field_names).update(FieldNames::read(&self.settings.config));
         let (replication, within) = (settings::replication(&self.settings), self.timeout());
         let copy = |version: &Arc<GuestVersion>| {
-            let guest = self.configure(&version.guest);
+            let guest = (self.configure(&version.guest), self.field_names.clone());
             Arc::new(version.reconfigured(guest, replication, within))
         };
         self.guest_versions = self.guest_versions.iter().map(copy).collect();
@@ -663,7 +669,7 @@ impl Known {
 
     fn version_of(&self, guest: &Arc<Guest>, executors: usize) -> Arc<GuestVersion> {
         Arc::new(GuestVersion::new(
-            self.configure(guest),
+            (self.configure(guest), self.field_names.clone()),
             &self.commands,
             settings::replication(&self.settings),
             self.timeout(),

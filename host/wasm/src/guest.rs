@@ -180,7 +180,9 @@ pub struct Guest {
     migration: Option<Migration>,
     declared: Declared,
     app: Arc<App>,
-    renames: Option<Arc<Renames>>,
+    pub(crate) renames: Option<Arc<Renames>>,
+    /// The name by which its calls address its own service. A restored copy keeps its origin's.
+    pub(crate) own_name: Arc<str>,
     table_notes: Arc<DeployNotes>,
     /// Whether its service is strong, so that the host repairs its listed tables.
     pub(crate) is_in_strong_service: bool,
@@ -270,6 +272,7 @@ impl Guest {
             origin: None,
             declared,
             renames: Renames::of(&app.manifest, &FieldNames::default()).map(Arc::new),
+            own_name: descriptor.name.as_str().into(),
             app: Arc::new(app),
             table_notes: Arc::new(DeployNotes::of(bytes).map_err(LoadError::Invalid)?),
             is_in_strong_service: false,
@@ -347,6 +350,7 @@ impl Guest {
             endpoints: Arc::new(settings.endpoints.clone()),
             renames: Renames::of(origin.manifest(), &FieldNames::read(&settings.config))
                 .map(Arc::new),
+            own_name: settings.origin().unwrap_or(name).into(),
             is_in_strong_service: settings.mode == Mode::Strong,
             suspended: Arc::default(),
             workflow_failures: Arc::default(),
@@ -365,19 +369,6 @@ impl Guest {
     /// The name that the component declares, which may differ from its service's name.
     pub fn declared_name(&self) -> &str {
         &self.origin.as_deref().unwrap_or(self).descriptor.name
-    }
-
-    /// Whether a call that names this service, or none, goes to the guest's own service.
-    #[doc(hidden)]
-    pub fn is_own_service(&self, service: Option<&str>) -> bool {
-        service.is_none_or(|name| name.eq_ignore_ascii_case(&self.descriptor.name))
-    }
-
-    /// Translates the values that the guest reads, if other versions name a field differently.
-    #[doc(hidden)]
-    #[inline]
-    pub fn renames(&self) -> Option<&Renames> {
-        self.renames.as_deref()
     }
 
     /// Whether a rollout of this version [settles](sections::settles).

@@ -36,6 +36,7 @@ mod placement;
 mod queue;
 pub mod random;
 mod refusal;
+mod renames;
 mod reply;
 mod scan;
 mod secrets;

@@ -15,6 +15,7 @@ pub fn prune_head(additions: &Additions, key: &[u8], new: &mut Vec<u8>, old: &[u
     let Some((mut head, old)) = decode::<Head>(new).zip(decode::<Head>(old)) else {
         return;
     };
+    additions.rename_arguments(None, &head.name, &mut head.args);
     additions.prune_arguments(&head.name, &mut head.args, &old.args);
     if let (State::Finished { result, .. }, Some(old)) = (&mut head.state, old.value()) {
         additions.prune_reply(result, old);
@@ -30,6 +31,7 @@ pub fn prune_attempt(additions: &Additions, new: &mut Invocation, old: &Invocati
         && detail != old
         && let Some(((mut new, caller), (old, _))) = call(detail).zip(call(old))
     {
+        additions.rename_arguments(new.service.as_deref(), &new.run.command, &mut new.run.args);
         additions.prune_arguments(&new.run.command, &mut new.run.args, &old.run.args);
         *detail = encode(&(new, caller));
     }

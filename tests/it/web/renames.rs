@@ -77,6 +77,28 @@ fn stored_work_and_old_clients_survive_a_rename_and_its_rollback() {
 }
 
 #[test]
+fn a_running_procedure_and_the_result_of_a_queue_survive_a_rename() {
+    let cluster = cluster_of(1, "garden", &in_memory());
+    let (node, site) = (cluster.node(1), Site::of(cluster.node(1)));
+    let item = json!([call(&site, "order", json!([100]))]);
+    let delivered = || call(&site, "delivered", item.clone()).as_u64();
+    eventually("the item to complete", delivered);
+    std::thread::scope(|scope| {
+        scope.spawn(|| call(&site, "propagate", json!(["a"])));
+        eventually("the procedure to begin", || {
+            plants(&site, "a").get(0).map(drop)
+        });
+        upgrade(node, "--all-at-once --soak 0s --wait --unguarded");
+        eventually("the version to change", || {
+            plants(&site, "a")[0].get("water").map(drop)
+        });
+        call(&site, "sow", json!(["bed:a", {"id": 2, "water": 100}]));
+    });
+    assert_eq!(plants(&site, "a"), watered(3, "water"));
+    assert_eq!(delivered(), Some(100));
+}
+
+#[test]
 fn the_guard_finds_no_difference_while_procedures_call_the_other_version() {
     let cluster = cluster_of(1, "garden", &in_memory());
     let (node, site) = (cluster.node(1), Site::of(cluster.node(1)));

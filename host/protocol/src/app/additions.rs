@@ -31,6 +31,8 @@ pub struct Additions {
     pub(super) requires_new_replies: bool,
     /// Gives the old version's names to the renamed fields in arguments and replies.
     pub(super) renames: Option<Renames>,
+    /// The service whose calls those are.
+    pub(super) service: String,
 }
 
 impl Additions {
@@ -116,6 +118,28 @@ impl Additions {
         }
     }
 
+    /// Gives the old version's names to the renamed fields in the arguments of a call, which may be
+    /// a transaction. For another service they remain a difference, because it cannot translate.
+    #[doc(hidden)]
+    pub fn rename_arguments(&self, service: Option<&str>, command: &str, args: &mut [Vec<u8>]) {
+        let is_own = service.is_none_or(|name| name.eq_ignore_ascii_case(&self.service));
+        let Some(renames) = self.renames().filter(|_| is_own) else {
+            return;
+        };
+        let renamed = match atomic::commands(args).filter(|_| command == atomic::ATOMIC) {
+            None => renames.arguments(command, args).unwrap_or_default(),
+            Some(commands) => Vec::from_iter(commands.into_iter().flat_map(|(name, args)| {
+                let args = renames
+                    .arguments(name, args)
+                    .unwrap_or_else(|| args.to_vec());
+                [args.len().to_string().into(), name.into()]
+                    .into_iter()
+                    .chain(args)
+            })),
+        };
+        std::iter::zip(args, renamed).for_each(|(arg, renamed)| *arg = renamed);
+    }
+
     /// Gives the old version's names to the renamed fields of a RESP3 reply.
     #[doc(hidden)]
     pub fn rename_reply(&self, callee: impl FnOnce() -> Callee, reply: &mut Vec<u8>) {
@@ -192,9 +216,6 @@ impl Additions {
     }
 
     fn prune_command(&self, command: &str, new: &mut Vec<Vec<u8>>, old: &[Vec<u8>]) {
-        if let Some(renamed) = self.renames().and_then(|all| all.arguments(command, new)) {
-            *new = renamed;
-        }
         if let Some(counts) = self.old_counts(command) {
             new.truncate(old.len().max(*counts.end()));
         }

@@ -56,7 +56,9 @@ impl Evolution {
         compare_routes(&mut comparer, manifests);
         if !comparer.renamed.is_empty() {
             let names = FieldNames::default().with(new.1);
-            comparer.found.additions.renames = Renames::of(old.1, &names);
+            let additions = &mut comparer.found.additions;
+            additions.renames = Renames::of(old.1, &names);
+            additions.service.clone_from(&new.0.name);
         }
         comparer.found
     }

@@ -15,6 +15,7 @@ use vnode::guest_version::GuestVersion;
 use vnode::service::Service;
 use vnode_api::rollout::{self as api, ControlQuery, RolloutAction, RolloutQuery};
 use vnode_protocol::app::evolution::Evolution;
+use vnode_protocol::app::renames::FieldNames;
 use vnode_protocol::descriptor::Descriptor;
 use vnode_protocol::descriptor::changes::Changes;
 use vnode_ring::rollout::BY_OPERATOR;
@@ -41,6 +42,8 @@ use crate::shared::Shared;
 
 /// Default percentage of the ring that switches to the new version first.
 const CANARY_PERCENT: u8 = 5;
+const ABOUT_RENAMES: &str = "the rename is recorded in the service's settings, which then no longer \
+    follow the nodes' flags; change them with `host service set`";
 const ABOUT_ADDITIONS: &str = "clients can use the additions once the rollout's last wave has \
     begun; before that, and after a rollback, the old version";
 
@@ -169,6 +172,16 @@ pub(super) async fn review(
     plan.warnings.extend(taken_back);
     plan.warnings.extend(harms);
     plan.warnings.extend(calls.warning);
+    let unpinned = view
+        .map()
+        .services()
+        .get(service.name())
+        .filter(|entry| !entry.pinned);
+    if unpinned
+        .is_some_and(|one| FieldNames::update(&one.settings.config, [old.1, new.1]).is_some())
+    {
+        plan.warnings.push(ABOUT_RENAMES.into());
+    }
     if has_additions {
         plan.warnings.push(match keeps_fields {
             true => format!("{ABOUT_ADDITIONS} ignores them"),

@@ -110,7 +110,8 @@ fn prune_effect(additions: &Additions, new: &mut Deferred, old: &Deferred) {
 
 fn prune_action(additions: &Additions, new: &mut Action, old: &Action) {
     let call = match new {
-        Action::Timer { run, .. } | Action::Message { run, .. } => Some(run),
+        Action::Timer { run, .. } => Some((None, run)),
+        Action::Message { service, run } => Some((Some(service.as_str()), run)),
         Action::Http {
             request,
             on_response,
@@ -118,26 +119,25 @@ fn prune_action(additions: &Additions, new: &mut Action, old: &Action) {
             if let Action::Http { request: old, .. } = old {
                 additions.prune(&mut request.body, &old.body);
             }
-            on_response.as_mut()
+            on_response.as_mut().map(|run| (None, run))
         }
     };
-    if let Some((new, old)) = call.zip(old.invocation()) {
-        prune_arguments(additions, &new.command, &mut new.args, &old.args);
+    if let Some(((service, new), old)) = call.zip(old.invocation()) {
+        prune_arguments(additions, (service, &new.command), &mut new.args, &old.args);
         pruning::prune_attempt(additions, new, old);
     }
 }
 
-/// Like [`Additions::prune_arguments`], but also knows the types of a queue's items.
+/// Prunes the arguments of a call, after giving them the old version's names.
 pub(crate) fn prune_arguments(
     additions: &Additions,
-    command: &str,
+    (service, command): (Option<&str>, &str),
     new: &mut Vec<Vec<u8>>,
     old: &[Vec<u8>],
 ) {
-    if let Some((renames, queue)) = additions.renames().zip(pushed_queue(command))
-        && let Some(item) = renames.arguments(queue, new.get(ITEM_START..).unwrap_or_default())
-    {
-        new.splice(ITEM_START.., item);
+    match pushed_queue(command).zip(new.get_mut(ITEM_START..)) {
+        Some((procedure, item)) => additions.rename_arguments(service, procedure, item),
+        None => additions.rename_arguments(service, command, new),
     }
     additions.prune_arguments(command, new, old);
 }

@@ -166,12 +166,13 @@ impl Candidate {
     }
 
     fn probe(&self, log: &Log, probe: Probe) -> Option<Progress> {
-        let guest = &if probe.new { &self.new } else { &self.old }.guest;
+        let version = if probe.new { &self.new } else { &self.old };
+        let guest = &version.guest;
         let budget = guest.limits().command_budget;
         let replay = |instance: &mut OwnInstance| {
             let (mut course, mut progress) = (Course::default(), None);
             while progress.is_none() && !course.has_left_log() {
-                progress = course.run(log, (guest, instance), budget, true).ok()?;
+                progress = course.run(log, (version, instance), budget, true).ok()?;
             }
             let progress = progress.filter(|_| !course.has_left_log())?;
             Some(progress.as_finished().unwrap_or(progress))

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use vnode_wasm::GuestError;
 use vnode_wasm::app::{Cue, Cursor, Progress, RunsRounds, Turn};
-use vnode_wasm::{Guest, GuestError};
 
 use super::renaming::Renaming;
 use super::resync::Resync;
 use super::{Log, Round, comparison};
+use crate::guest_version::GuestVersion;
 
 /// How far a procedure has come in one instance.
 #[derive(Default)]
@@ -40,11 +41,11 @@ impl Course {
     pub(super) fn run(
         &mut self,
         log: &Log,
-        (guest, instance): (&Guest, &mut impl RunsRounds),
+        (version, instance): (&GuestVersion, &mut impl RunsRounds),
         budget: Duration,
         is_quiet: bool,
     ) -> Result<Option<Progress>, GuestError> {
-        let cursor = &mut self.cursor;
+        let (cursor, guest) = (&mut self.cursor, &version.guest);
         if log.keeps_caches {
             cursor.keep_stream();
         }
@@ -56,7 +57,9 @@ impl Course {
             cursor.advance_clock(next.now_ms);
             let cue = Cue::Resume(&next.results);
             let turn = turn_of(log, cue, budget, is_quiet || next.is_replayed);
-            let progress = self.renaming.run((guest, instance), turn, cursor)?;
+            let progress = self
+                .renaming
+                .run((version, instance), (turn, &[]), cursor)?;
             return resync.accept(progress, guest.descriptor());
         }
         let position = cursor.rounds();
@@ -66,7 +69,10 @@ impl Course {
         let start = Cue::Start(&log.name, &log.input);
         let cue = previous.map_or(start, |round| Cue::Resume(&round.results));
         let turn = turn_of(log, cue, budget, is_quiet || logged.is_some());
-        let progress = self.renaming.run((guest, instance), turn, cursor)?;
+        let last_calls = previous.map_or(&[][..], |round| &round.calls);
+        let progress = self
+            .renaming
+            .run((version, instance), (turn, last_calls), cursor)?;
         match logged {
             None => Ok(Some(progress)),
             Some(one) if comparison::repeats(&progress, one, log) => Ok(None),

@@ -52,7 +52,8 @@ pub(super) fn prune(additions: &Additions, procedure: &str, new: &mut Progress, 
 fn prune_call(additions: &Additions, new: &mut Call, old: &Call) {
     match (new, old) {
         (Call::Command(new), Call::Command(old)) => {
-            prune_arguments(additions, &new.command, &mut new.args, &old.args);
+            let callee = (new.service.as_deref(), &*new.command);
+            prune_arguments(additions, callee, &mut new.args, &old.args);
         }
         (Call::SignToken(new), Call::SignToken(old)) => {
             additions.prune_text(&mut new.claims, &old.claims);

@@ -2,86 +2,111 @@
 //!
 //! The log keeps them as they arrived, because the other version of a rollout may replay it.
 
+use std::sync::Arc;
+
 use vnode_protocol::app::renames::{Callee, Renames};
 use vnode_wasm::app::{Call, Cue, Cursor, HttpRequest, Input, Progress, RunsRounds, Step, Turn};
 use vnode_wasm::{Guest, GuestError};
 
+use crate::guest_version::GuestVersion;
+
 /// The parameter of a socket's event that holds its state; see wit/app.wit.
 const SOCKET_STATE: &str = "vnode-state";
 
-/// Translates for one run of a procedure. It stays empty unless the guest has renamed fields.
+/// Translates for one run of a procedure. It stays empty unless the service has renamed fields.
 #[derive(Default)]
 pub(super) struct Renaming {
     /// What the guest waits for, in the order of its results. Only a call of its own service has a
     /// callee, because it declares no types for the rest.
-    open: Vec<Option<Callee>>,
+    open: Option<Vec<Option<Callee>>>,
+    /// Replaces the guest's translation once a deploy has renamed a field during this run.
+    newer: Option<Arc<Renames>>,
+    /// The number of such deploys that `newer` covers.
+    deploys: usize,
 }
 
 impl Renaming {
-    /// Runs a round.
+    /// Runs a round. `last_calls` are the calls of the round before it.
     #[inline]
     pub(super) fn run(
         &mut self,
-        (guest, instance): (&Guest, &mut impl RunsRounds),
-        turn: Turn<'_>,
+        (version, instance): (&GuestVersion, &mut impl RunsRounds),
+        (turn, last_calls): (Turn<'_>, &[Call]),
         cursor: &mut Cursor,
     ) -> Result<Progress, GuestError> {
-        match guest.renames() {
-            None => instance.run(turn, cursor),
-            Some(renames) => self.run_translated((guest, renames), instance, turn, cursor),
+        match version.guest.renames().is_none() && version.field_names.missed() == 0 {
+            true => instance.run(turn, cursor),
+            false => self.run_translated((version, instance), (turn, last_calls), cursor),
         }
     }
 
     #[inline(never)]
     fn run_translated(
         &mut self,
-        (guest, renames): (&Guest, &Renames),
-        instance: &mut impl RunsRounds,
-        turn: Turn<'_>,
+        (version, instance): (&GuestVersion, &mut impl RunsRounds),
+        (turn, last_calls): (Turn<'_>, &[Call]),
         cursor: &mut Cursor,
     ) -> Result<Progress, GuestError> {
-        let (input, results);
+        let (guest, missed) = (&*version.guest, version.field_names.missed());
+        if std::mem::replace(&mut self.deploys, missed) != missed {
+            self.newer = Renames::of(guest.manifest(), &version.field_names.latest()).map(Arc::new);
+        }
+        let Some(renames) = self.newer.as_deref().or(guest.renames()) else {
+            self.open = None;
+            return instance.run(turn, cursor);
+        };
+        let (input, results, mut open);
         let cue = match turn.cue {
             Cue::Start(name, original) => {
-                self.open.clear();
-                input = input_of(renames, name, original);
+                (input, open) = (input_of(renames, name, original), Vec::new());
                 Cue::Start(name, input.as_ref().unwrap_or(original))
             }
             Cue::Resume(original) => {
-                results = self.results_of(renames, original);
+                // If the translation begins now, only the last round's entries are known.
+                open = self.open.take().unwrap_or_else(|| {
+                    let earlier = vec![None; original.len().saturating_sub(last_calls.len())];
+                    earlier
+                        .into_iter()
+                        .chain(callees(guest, last_calls))
+                        .collect()
+                });
+                results = results_of(renames, &mut open, original);
                 Cue::Resume(results.as_deref().unwrap_or(original))
             }
         };
         let progress = instance.run(Turn { cue, ..turn }, cursor)?;
         if let Step::Waiting(calls) = &progress.step {
-            let callee = |call: &Call| match call {
-                Call::Command(call) if guest.is_own_service(call.service.as_deref()) => {
-                    Some(Callee::of(&call.command, &call.args))
-                }
-                _ => None,
-            };
-            self.open.extend(progress.operations.iter().map(|_| None));
-            self.open.extend(calls.iter().map(callee));
+            open.extend(progress.operations.iter().map(|_| None));
+            open.extend(callees(guest, calls));
         }
+        self.open = Some(open);
         Ok(progress)
     }
+}
 
-    /// An entry with an empty result stays open; see wit/operations.wit.
-    fn results_of(&mut self, renames: &Renames, results: &[Vec<u8>]) -> Option<Vec<Vec<u8>>> {
-        let mut translated = None;
-        let entries = std::mem::take(&mut self.open).into_iter().zip(results);
-        for (position, (callee, result)) in entries.enumerate() {
-            if result.is_empty() {
-                self.open.push(callee);
-            } else if let Some(reply) = callee.and_then(|one| renames.reply(&one, result))
-                && let Some(slot) =
-                    (translated.get_or_insert_with(|| results.to_vec())).get_mut(position)
-            {
-                *slot = reply;
-            }
+fn callees(guest: &Guest, calls: &[Call]) -> impl Iterator<Item = Option<Callee>> {
+    calls.iter().map(|call| match call {
+        Call::Command(call) => guest.callee(call.service.as_deref(), &call.command, &call.args),
+        _ => None,
+    })
+}
+
+/// Leaves the entries with an empty result in `open`; see wit/operations.wit.
+fn results_of(
+    renames: &Renames,
+    open: &mut Vec<Option<Callee>>,
+    results: &[Vec<u8>],
+) -> Option<Vec<Vec<u8>>> {
+    let mut translated = None;
+    for (position, (callee, result)) in std::iter::zip(std::mem::take(open), results).enumerate() {
+        if result.is_empty() {
+            open.push(callee);
+        } else if let Some(reply) = callee.and_then(|one| renames.reply(&one, result)) {
+            let all = translated.get_or_insert_with(|| results.to_vec());
+            all.splice(position..=position, [reply]);
         }
-        translated
     }
+    translated
 }
 
 fn input_of(renames: &Renames, procedure: &str, input: &Input) -> Option<Input> {

@@ -48,9 +48,10 @@ impl Callees {
     fn note(&mut self, guest: &Guest, progress: &wit::Progress) {
         for step in &progress.begun {
             if let wit::Action::Call(call) = &step.action
-                && guest.is_own_service(call.service.as_deref())
+                && let Some(callee) =
+                    guest.callee(call.service.as_deref(), &call.command, &call.args)
             {
-                (self.by_step).insert(self.steps, Callee::of(&call.command, &call.args));
+                self.by_step.insert(self.steps, callee);
             }
             self.steps = self.steps.saturating_add(1);
         }

@@ -74,6 +74,31 @@ procedures! {
         let (covering, _) = atomic((put(4, ml), put(5, ml))).await?;
         Ok(covering.ml)
     }
+
+    /// Wait until a bed has two plants, and store a copy of the first as number 3
+    #[procedure(anonymous)]
+    async fn propagate(name: String) -> Result<()> {
+        let bed = Bed(name);
+        bed.put(Plant { id: 1, ml: 100 }).await?;
+        loop {
+            if let [first, _] = &bed.plants().await?[..] {
+                return bed.put(Plant { id: 3, ..*first }).await.map(drop);
+            }
+            guest_sdk::procedure::sleep(std::time::Duration::from_millis(20)).await?;
+        }
+    }
+
+    /// Push a plant to the queue, and return the id of the item
+    #[procedure(anonymous)]
+    async fn order(ml: u64) -> Result<String> {
+        nursery::push("ordered", Plant { id: 1, ml }).await
+    }
+
+    /// The amount in the result of an item
+    #[procedure(anonymous)]
+    async fn delivered(id: String) -> Result<Option<u64>> {
+        Ok(nursery::status(&id).await?.and_then(|status| Some(status.result?.ml)))
+    }
 }
 
 queues! {
@@ -81,8 +106,8 @@ queues! {
 
     /// Store a plant
     #[queue]
-    async fn nursery(name: String, plant: Plant) -> Result<()> {
-        Bed(name).put(plant).await.map(drop)
+    async fn nursery(name: String, plant: Plant) -> Result<Plant> {
+        Bed(name).put(plant).await
     }
 }
 

@@ -163,11 +163,52 @@ fn a_renamed_field_in_a_call_harms_only_the_clients_that_read_it() {
 
         let additions = evolve(&old, &new).additions;
         assert!(!additions.requires_new_replies());
-        for (sent, agrees) in [(r#"{"title":"a"}"#, true), (r#"{"title":"b"}"#, false)] {
-            let (mut args, old) = (vec![sent.into()], [br#"{"subject":"a"}"#.into()]);
-            additions.prune_arguments("FILE", &mut args, &old);
-            assert_eq!(args == old, agrees);
+        let [sent, read] = [r#"{"title":"a"}"#, r#"{"subject":"a"}"#];
+        for (service, command, head, expected) in [
+            (None, "FILE", &[][..], read),
+            (Some("Tracker"), "VNODE.ATOMIC", &["1", "FILE"], read),
+            (Some("archive"), "FILE", &[], sent),
+        ] {
+            let mut args = Vec::from_iter(head.iter().chain([&sent]).map(|one| Vec::from(*one)));
+            additions.rename_arguments(service, command, &mut args);
+            assert_eq!(args.last().unwrap(), expected.as_bytes());
         }
+    }
+}
+
+#[test]
+fn a_rename_that_the_host_cannot_translate_is_harmful() {
+    let tagged = |mut object: Value, tag: &str| {
+        object["properties"]["kind"] = json!({"enum": [tag]});
+        object
+    };
+    let loose = |mut ticket: Value| {
+        ticket["additionalProperties"] = true.into();
+        ticket
+    };
+    let mail = object("subject:string");
+    let arguments: [(&dyn Fn(Value) -> Value, bool); 4] = [
+        (&loose, true),
+        (&|ticket| json!({"anyOf": [ticket, mail]}), true),
+        (
+            &|ticket| json!({"anyOf": [ticket, object("to:string")]}),
+            false,
+        ),
+        (
+            &|ticket| json!({"anyOf": [tagged(ticket, "ticket"), tagged(mail.clone(), "mail")]}),
+            false,
+        ),
+    ];
+    for (argument, is_harmful) in arguments {
+        let [old, new] = ["subject", "title"].map(|name| {
+            let fields = format!("{name}?:string");
+            let mut declared = with_record(&fields, json!({name: "subject"}), Visibility::Internal);
+            let signature = declared.1.signatures.get_mut("FILE").unwrap();
+            signature.parameters[0].1 = argument(object(&fields));
+            declared
+        });
+        let plan = plan(&old, &new);
+        assert_eq!(plan.contains('!'), is_harmful, "{plan}");
     }
 }
 
@@ -194,6 +235,11 @@ fn a_name_that_passes_to_another_field_is_harmful_in_a_call() {
         plan.contains("field ticket.a is now another field!"),
         "{plan}"
     );
+
+    let version = |fields, renamed| with_record(fields, renamed, Visibility::Internal);
+    let renamed = version("b?:string", json!({"b": "a"}));
+    let reusing = version("a?:string b?:string", json!({"a": "a2", "b": "a"}));
+    assert!(self::plan(&renamed, &reusing).contains("field ticket.a is now another field!"));
 }
 
 #[test]

@@ -8,14 +8,12 @@ use serde_json::Value;
 
 use super::{Change, Evolution, paired};
 use crate::app::Manifest;
-use crate::app::schema::{list, properties, resolve};
+use crate::app::schema::{
+    RENAMED, field, list, may_be_object, properties, resolve, stored_name, tags, takes,
+};
 
 /// The schema of any value, which also stands for a type that is not described.
 pub(super) static ANY: Value = Value::Bool(true);
-
-/// The keyword with which the schema of a table's records gives the stored name of each field that
-/// has been renamed.
-const RENAMED: &str = "x-renamed";
 
 /// Guests write the schemas, and references can make a small one expand without end.
 const DEPTH_MAX: usize = 32;
@@ -152,7 +150,7 @@ impl<'a> Comparer<'a> {
                 if let Some(before) = before
                     && walk.seen.insert([before, schema].map(ptr::from_ref))
                 {
-                    self.compare_fields(walk, path, [before, schema]);
+                    self.compare_fields(walk, path, [before, schema], [old.as_ref(), Some(&new)]);
                     self.compare_members(walk, path, [before, schema]);
                 }
             }
@@ -160,7 +158,14 @@ impl<'a> Comparer<'a> {
         walk.depth -= 1;
     }
 
-    fn compare_fields(&mut self, walk: &mut Walk<'a>, path: &str, objects: [&'a Value; 2]) {
+    /// Compares two objects, each of which is a variant of its version's union.
+    fn compare_fields(
+        &mut self,
+        walk: &mut Walk<'a>,
+        path: &str,
+        objects: [&'a Value; 2],
+        [old_union, new_union]: [Option<&Variants<'a>>; 2],
+    ) {
         let ([old, new], flow) = (objects, walk.flow);
         let [from, to] = walk
             .roots
@@ -202,6 +207,16 @@ impl<'a> Comparer<'a> {
                 Flow::Reply => None,
             };
             let lacking = lacking.filter(|_| is_required && !was_required);
+            if flow != Flow::Record && fields[1].is_some() && self.reused.contains(name) {
+                let harm = "values that were sent or stored for the other field would end up in \
+                            it; choose a name that the table has never used";
+                self.note(&format!("field {path} is now another field"), Some(harm));
+            }
+            if let Some(new_name) = renamed.get(name) {
+                let is_readable =
+                    is_translated(new_name, old, old_union) && is_translated(name, new, new_union);
+                self.note_new_name(flow, &path, new_name, is_readable);
+            }
             let additions = &mut self.found.additions;
             match fields {
                 [None, Some(new)] if *old == ANY => {
@@ -233,9 +248,6 @@ impl<'a> Comparer<'a> {
                 }
                 [Some(old), Some(new)] => {
                     additions.common.insert(name.to_owned());
-                    if flow != Flow::Record {
-                        self.note_other_name(flow, &path, name, &renamed);
-                    }
                     if lacking.is_some() {
                         self.note(&format!("field {path} becomes required"), lacking);
                     }
@@ -250,15 +262,23 @@ impl<'a> Comparer<'a> {
         let names = sides.map(|(object, renamed)| {
             properties(object).map(move |(name, _)| (stored_name(renamed, name), name))
         });
-        let has_in_both = |name: &str| sides.iter().all(|(object, _)| has(object, name));
-        for names in paired(names).into_values() {
-            if let [Some(old), Some(new)] = names
+        let fields = paired(names);
+        for (stored, names) in &fields {
+            if let [Some(old), Some(new)] = *names
                 && old != new
             {
-                let reused = [old, new].into_iter().filter(|name| has_in_both(name));
-                self.reused.extend(reused.map(String::as_str));
                 self.renamed.insert([old, new]);
                 self.note(&format!("field {old} is now {new}"), None);
+            }
+            let is_of_other = |name: &str| {
+                let mut others = fields.iter().filter(|(other, _)| *other != stored);
+                others.any(|(other, [old, _])| *other == name || old.is_some_and(|old| old == name))
+            };
+            if let [old, Some(new)] = *names
+                && old != Some(new)
+                && is_of_other(new)
+            {
+                self.reused.insert(new);
             }
         }
     }
@@ -267,7 +287,7 @@ impl<'a> Comparer<'a> {
     /// the new one. The host [translates](crate::app::renames) these.
     fn renames_in(&self, objects: [&Value; 2]) -> BTreeMap<&'a str, &'a str> {
         let moves = |name: &str, owners: [bool; 2]| {
-            !self.reused.contains(name) && objects.map(|one| has(one, name)) == owners
+            !self.reused.contains(name) && objects.map(|one| field(one, name).is_some()) == owners
         };
         let renamed = self.renamed.iter().map(|&[old, new]| (old, new));
         renamed
@@ -275,32 +295,24 @@ impl<'a> Comparer<'a> {
             .collect()
     }
 
-    /// Notes a field of an argument or a reply whose name changes, or now means another field.
-    fn note_other_name(
-        &mut self,
-        flow: Flow,
-        path: &str,
-        name: &str,
-        new_names: &BTreeMap<&str, &str>,
-    ) {
-        if self.reused.contains(name) {
-            let harm = "the two versions would mix up the fields; rename the field in one deploy, \
-                        and reuse its name in a later one";
-            return self.note(&format!("field {path} is now another field"), Some(harm));
-        }
-        let Some(new) = new_names.get(name) else {
-            return;
-        };
+    /// Notes that a field of an argument or a reply gets the name `new`.
+    fn note_new_name(&mut self, flow: Flow, path: &str, new: &str, is_readable: bool) {
         let harm = match (flow, self.callers) {
+            _ if !is_readable => Some(
+                "the other version would lose its value, because its type keeps unknown fields or \
+                 is a union without a tag; add a new field instead",
+            ),
             (Flow::Reply, Callers::Clients | Callers::Web) => {
                 Some("its clients must read the new name")
             }
             (Flow::Input, Callers::Web) => {
-                self.add_field(flow, new);
                 Some("JSON may still use the old name, but a form must send the new one")
             }
             _ => None,
         };
+        if flow == Flow::Input && harm.is_some() {
+            self.add_field(flow, new);
+        }
         self.note(&format!("field {path} is now {new}"), harm);
     }
 
@@ -348,14 +360,13 @@ impl<'a> Comparer<'a> {
     }
 }
 
-fn has(object: &Value, field: &str) -> bool {
-    (object.get("properties")).is_some_and(|all| all.get(field).is_some())
-}
-
-fn stored_name<'a>(renamed: Option<&'a Value>, name: &'a str) -> &'a str {
-    renamed
-        .and_then(|all| all.get(name)?.as_str())
-        .unwrap_or(name)
+/// Whether the host translates `key` for a reader of `object`, which is one of these variants.
+fn is_translated(key: &str, object: &Value, union: Option<&Variants<'_>>) -> bool {
+    let is_distinct = |other: &Value| {
+        tags(object).any(|(name, tag)| tags(other).any(|one| one.0 == name && one.1 != tag))
+    };
+    let mut variants = union.into_iter().flat_map(|all| all.values().flatten());
+    !variants.any(|one| may_be_object(one) && !is_distinct(one) && takes(one, key))
 }
 
 fn is_closed(object: &Value) -> bool {

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::types::stored_names;
 use crate::app::Manifest;
 
 /// The names of the renamed fields, by table and stored name.
@@ -25,7 +26,8 @@ impl FieldNames {
     #[must_use]
     pub fn with(mut self, manifest: &Manifest) -> FieldNames {
         for (table_name, table) in &manifest.tables {
-            for (name, stored, _) in table.fields().filter(|(name, stored, _)| name != stored) {
+            let fields = stored_names(table, &manifest.definitions).into_iter();
+            for (name, stored) in fields.filter(|(name, stored)| name != stored) {
                 let fields = self.0.entry(table_name.clone()).or_default();
                 fields.entry(stored.into()).or_default().insert(name.into());
             }

@@ -82,9 +82,10 @@ fn only_the_key_of_a_renamed_field_changes() {
 #[test]
 fn the_declared_type_decides_which_objects_are_translated() {
     let (ticket, text) = (ticket_type(), json!({"type": "string"}));
-    let mail = json!({"properties": {"kind": {"const": "mail"}, "subject": text}});
+    let mail = json!({"properties": {"kind": {"enum": ["mail"]}, "subject": text}});
     let tagged = json!({"properties": {"kind": {"const": "ticket"}, "title": text}});
     let strict = json!({"properties": {"title": text}, "additionalProperties": false});
+    let loose = json!({"properties": {"title": text}, "additionalProperties": {}});
     let map = json!({"type": "object", "additionalProperties": ticket});
     let nullable = json!({"anyOf": [{"type": "null"}, {"enum": ["none"]}, ticket]});
     let private = json!({"$ref": "#/$defs/Own", "$defs": {"Own": strict}});
@@ -104,6 +105,7 @@ fn the_declared_type_decides_which_objects_are_translated() {
             r#"{"S":"a"}"#,
         ),
         (&json!({}), r#"{"S":"a"}"#),
+        (&loose, r#"{"S":"a"}"#),
     ] {
         let spell = |renamed| value.replace('S', "subject").replace('T', renamed);
         let received = read(&renames(schema.clone()), &spell("subject"));
@@ -148,6 +150,16 @@ fn a_guest_needs_no_translation_without_another_name_for_a_field() {
 }
 
 #[test]
+fn a_record_may_be_a_union() {
+    let mut manifest = version("title", ticket_type());
+    let variants = json!([{"properties": {"other": {}}}, ticket_type()]);
+    manifest.tables.get_mut("tickets").unwrap().record =
+        json!({"oneOf": variants, "x-renamed": {"title": "subject"}});
+    let renames = Renames::of(&manifest, &FieldNames::default()).unwrap();
+    assert_eq!(read(&renames, r#"{"subject":1}"#), r#"{"title":1}"#);
+}
+
+#[test]
 fn replies_are_translated_as_maps_and_as_json() {
     let renames = renames(json!({}));
     let reply = |callee: &Callee, value: Value| {
@@ -163,15 +175,27 @@ fn replies_are_translated_as_maps_and_as_json() {
         text: text(name),
     };
 
-    let put = Callee::of("PUT", &[]);
+    let put = Callee::One("PUT".into());
     assert_eq!(reply(&put, map("subject")), Some(map("title")));
     assert_eq!(reply(&put, json("subject")), Some(json("title")));
     assert_eq!(reply(&put, Value::bulk(text("subject"))), None);
     assert_eq!(reply(&put, Value::error("ERR", "subject")), None);
 
-    let words = ["0", "PUT", "0", "OTHER", "0", "PUT"].map(Vec::from);
+    let status = |name| Value::Verbatim {
+        format: *b"txt",
+        text: format!(r#"{{"subject":1,"result":{}}}"#, text(name)),
+    };
+    assert_eq!(
+        reply(&Callee::Status("PUT".into()), status("subject")),
+        Some(status("title"))
+    );
+
     let replies = |name| Value::Array(vec![map(name), map("subject"), json(name)]);
-    let transaction = Callee::of(ATOMIC, &words);
+    let transaction = Callee::Several(
+        ["PUT", "OTHER", "PUT"]
+            .map(|name| Callee::One(name.into()))
+            .into(),
+    );
     assert_eq!(
         reply(&transaction, replies("subject")),
         Some(replies("title"))

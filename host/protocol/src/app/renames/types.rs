@@ -4,9 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value as Schema;
 
-use super::DEPTH_MAX;
-use crate::app::schema::{list, properties, resolve};
+use crate::app::Table;
+use crate::app::schema::{
+    RENAMED, field, list, may_be_object, properties, resolve, stored_name, tags, takes,
+};
 
+/// Bounds the recursion through recursive types. `serde_json` has the same limit.
+const DEPTH_MAX: usize = 128;
 /// Guests write the schemas. A union with more parts than this is treated as undescribed.
 const PARTS_MAX: usize = 1024;
 
@@ -43,12 +47,8 @@ impl<'a> Type<'a> {
     /// members if that is a string, as the tag of a union is.
     pub(super) fn object(&self, text_of: impl Fn(&str) -> Option<String>) -> Type<'a> {
         let may_match = |variant: &&Schema| {
-            let kinds = list(variant, "type");
-            let mut tags = properties(variant)
-                .filter_map(|(name, field)| Some((field.get("const")?.as_str()?, text_of(name)?)));
-            let is_literal = variant.get("enum").or(variant.get("const")).is_some();
-            (kinds.is_empty() && !is_literal || kinds.iter().any(|kind| kind == "object"))
-                && tags.all(|(expected, actual)| expected == actual)
+            let differs = |(name, tag)| text_of(name).is_some_and(|actual| actual != tag);
+            may_be_object(variant) && !tags(variant).any(differs)
         };
         Type {
             variants: self.variants.iter().copied().filter(may_match).collect(),
@@ -67,9 +67,9 @@ impl<'a> Type<'a> {
         self.variants.iter().any(|one| field(one, name).is_some())
     }
 
-    /// Whether a key has a meaning in some variant: as a field, or because that is a map.
+    /// Whether some variant [takes] a key as it is.
     pub(super) fn takes(&self, key: &str) -> bool {
-        self.declares(key) || (self.variants.iter()).any(|one| one.get("properties").is_none())
+        self.variants.iter().any(|one| takes(one, key))
     }
 
     fn inner(&self, mut unvisited: Vec<&'a Schema>) -> Option<Type<'a>> {
@@ -98,8 +98,16 @@ impl<'a> Type<'a> {
     }
 }
 
-fn field<'a>(object: &'a Schema, name: &str) -> Option<&'a Schema> {
-    object.get("properties")?.get(name)
+/// The stored name of each field of a table, whose record may be a union.
+pub(super) fn stored_names<'a>(
+    table: &'a Table,
+    definitions: &'a Definitions,
+) -> BTreeMap<&'a str, &'a str> {
+    let variants = Type::of(&table.record, definitions).map(|one| one.variants);
+    let names = variants.into_iter().flatten().flat_map(properties);
+    names
+        .map(|(name, _)| (&**name, stored_name(table.record.get(RENAMED), name)))
+        .collect()
 }
 
 /// Whether an object anywhere in a schema has a field with one of these names.
