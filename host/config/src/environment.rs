@@ -5,13 +5,15 @@ use super::settings::{SETTINGS, nearest};
 
 /// Names of the `VNODE_…` environment variables that are not settings, but that other parts of the
 /// program read.
-const OTHERS: [&str; 8] = [
+const OTHERS: [&str; 10] = [
     "VNODE_CA_CERT",
     "VNODE_CONFIG",
     "VNODE_ENDPOINT",
     "VNODE_FAILPOINTS",
+    "VNODE_LAUNCHER_PID",
     "VNODE_PASSWORD",
     "VNODE_PROGRAM",
+    "VNODE_PYTHON_EXTENSIONS",
     "VNODE_TOKEN",
     "VNODE_USER",
 ];

@@ -525,6 +525,7 @@ fn suspicious_setting_values_and_misspelt_environment_variables_produce_warnings
         "VNODE_LIMITS_ARGS_MAX",
         "VNODE_SYNC",
         "VNODE_CONFIG",
+        "VNODE_LAUNCHER_PID",
         "PATH",
     ] {
         config.check_variable(name, "x");

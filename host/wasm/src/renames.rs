@@ -2,7 +2,8 @@
 
 use vnode_protocol::app::atomic::{self, ATOMIC};
 use vnode_protocol::app::renames::{Callee, Renames};
-use vnode_queue::commands::{Command, name_in};
+use vnode_queue::commands as queue;
+use vnode_workflow::commands as workflow;
 
 use crate::Guest;
 
@@ -30,8 +31,9 @@ impl Guest {
 }
 
 fn callee_of((command, args): atomic::Command<'_>) -> Callee {
-    match args.first().and_then(|key| name_in(key)) {
-        Some(queue) if command == Command::Status.name() => Callee::Status(queue.into()),
+    match args.first().and_then(|key| queue::name_in(key)) {
+        Some(name) if command == queue::Command::Status.name() => Callee::Status(name.into()),
+        _ if command == workflow::Command::Status.name() => Callee::Workflow,
         _ => Callee::One(command.into()),
     }
 }

@@ -18,6 +18,12 @@ pub fn prune_head(additions: &Additions, key: &[u8], new: &mut Vec<u8>, old: &[u
     additions.rename_arguments(None, &head.name, &mut head.args);
     additions.prune_arguments(&head.name, &mut head.args, &old.args);
     if let (State::Finished { result, .. }, Some(old)) = (&mut head.state, old.value()) {
+        if let Some(renamed) = additions
+            .renames()
+            .and_then(|all| all.workflow_result(result))
+        {
+            *result = renamed;
+        }
         additions.prune_reply(result, old);
     }
     *new = encode(&head);

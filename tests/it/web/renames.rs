@@ -31,13 +31,21 @@ fn upgrade(node: &Node, terms: &str) {
     );
 }
 
+/// Starts a workflow, and sends it the first of its two events.
+fn begin_season(node: &Node, bed: &str, field: &str) {
+    let plant = json!({"id": 0, field: 100});
+    call(&Site::of(node), "season", json!([bed, plant]));
+    node.client()
+        .call(&["garden.WORKFLOW.SIGNAL", bed, "gift", &plant.to_string()]);
+}
+
 /// Leaves work behind whose stored values have the names of the serving version.
 fn leave_work(node: &Node, bed: &str, field: &str) {
     let site = Site::of(node);
-    call(&site, "season", json!([bed, {"id": 0, field: 100}]));
+    begin_season(node, bed, field);
     eventually("the workflow to wait for its event", || {
         let workflow = node.json(&format!("/v1/services/garden/workflows/{bed}"));
-        (workflow["steps"].as_array()?.len() == 3).then_some(())
+        (workflow["steps"].as_array()?.len() == 4).then_some(())
     });
     host(node, "effects pause garden");
     call(&site, "defer", json!([format!("bed:{bed}"), 100]));
@@ -55,12 +63,12 @@ fn finish_work(node: &Node, bed: &str, [former, field]: [&str; 2]) {
     call(
         &site,
         "sow",
-        json!([format!("bed:{bed}"), {"id": 8, former: 100}]),
+        json!([format!("bed:{bed}"), {"id": 9, former: 100}]),
     );
     let all = eventually("the work to finish", || {
-        Some(plants(&site, bed)).filter(|all| all.get(7).is_some())
+        Some(plants(&site, bed)).filter(|all| all.get(8).is_some())
     });
-    assert_eq!(all, watered(8, field));
+    assert_eq!(all, watered(9, field));
 }
 
 #[test]
@@ -69,11 +77,15 @@ fn stored_work_and_old_clients_survive_a_rename_and_its_rollback() {
     let node = cluster.node(1);
     leave_work(node, "before", "ml");
     upgrade(cluster.node(2), "--all-at-once --soak 0s --wait");
-    finish_work(node, "before", ["ml", "water"]);
+    finish_work(node, "before", ["ml", "amount"]);
 
-    leave_work(node, "after", "water");
+    let harvest = || call(&Site::of(node), "harvest", json!(["before"])).as_u64();
+    assert_eq!(eventually("the workflow to complete", harvest), 100);
+
+    leave_work(node, "after", "amount");
     host(node, "guest rollback garden");
-    finish_work(node, "after", ["water", "ml"]);
+    finish_work(node, "after", ["amount", "ml"]);
+    assert_eq!(harvest(), Some(100));
 }
 
 #[test]
@@ -90,11 +102,11 @@ fn a_running_procedure_and_the_result_of_a_queue_survive_a_rename() {
         });
         upgrade(node, "--all-at-once --soak 0s --wait --unguarded");
         eventually("the version to change", || {
-            plants(&site, "a")[0].get("water").map(drop)
+            plants(&site, "a")[0].get("amount").map(drop)
         });
-        call(&site, "sow", json!(["bed:a", {"id": 2, "water": 100}]));
+        call(&site, "sow", json!(["bed:a", {"id": 2, "amount": 100}]));
     });
-    assert_eq!(plants(&site, "a"), watered(3, "water"));
+    assert_eq!(plants(&site, "a"), watered(3, "amount"));
     assert_eq!(delivered(), Some(100));
 }
 
@@ -111,12 +123,12 @@ fn the_guard_finds_no_difference_while_procedures_call_the_other_version() {
         call(&site, "defer", json!([format!("bed:{bed}"), 100]));
         assert_eq!(call(&site, "relay", json!([bed, 100])), 100);
         let other = format!("other{bed}");
-        call(&site, "season", json!([other, {"id": 0, "ml": 100}]));
+        begin_season(node, &other, "ml");
         node.client()
             .run(&format!("garden.WORKFLOW.SIGNAL {other} go on"));
         let all = plants(&site, &bed);
         assert!(
-            all == watered(5, "ml") || all == watered(5, "water"),
+            all == watered(5, "ml") || all == watered(5, "amount"),
             "{all}"
         );
 
@@ -153,10 +165,10 @@ fn an_old_procedure_loses_no_value_in_the_commands_of_the_new_version() {
     let all = eventually("the new version to serve a bed", || {
         let bed = beds.next()?.to_string();
         assert_eq!(call(&site, "relay", json!([bed, 100])), 100);
-        plants(&site, &bed)[0].get("water")?;
+        plants(&site, &bed)[0].get("amount")?;
         // The bed may have changed its version only after the first call.
         assert_eq!(call(&site, "relay", json!([bed, 100])), 100);
         Some(plants(&site, &bed))
     });
-    assert_eq!(all, watered(5, "water"));
+    assert_eq!(all, watered(5, "amount"));
 }

@@ -197,12 +197,22 @@ impl Additions {
     fn prune_value(&self, new: &mut Value, old: &Value) {
         match (new, old) {
             (Value::Map(new), Value::Map(old)) => {
-                let old = BTreeMap::from_iter(old.iter().map(|(key, one)| (key.as_str(), one)));
+                let old = BTreeMap::from_iter(
+                    old.iter()
+                        .enumerate()
+                        .map(|(place, (key, one))| (key.as_str(), (place, one))),
+                );
                 new.retain_mut(|(key, value)| {
                     let name = key.as_str();
-                    let counterpart = old.get(&name).inspect(|old| self.prune_value(value, old));
+                    let counterpart = old
+                        .get(&name)
+                        .inspect(|(_, old)| self.prune_value(value, old));
                     counterpart.is_some() || !name.is_some_and(|name| self.may_be_new(name))
                 });
+                // An SDK may sort the fields by name, so a renamed one can change its place.
+                if self.renames.is_some() {
+                    new.sort_by_key(|(key, _)| old.get(&key.as_str()).map(|(place, _)| *place));
+                }
             }
             (Value::Array(new), Value::Array(old)) => {
                 (new.iter_mut().zip(old)).for_each(|(new, old)| self.prune_value(new, old));

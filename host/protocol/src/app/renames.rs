@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use serde_json::Value as Schema;
 
 pub use self::history::FieldNames;
-use self::types::Type;
+use self::types::{Source, Type};
 use self::values::{OwnNames, members_of};
 use super::{Manifest, Signature};
 use crate::resp::Protocol;
@@ -31,6 +31,9 @@ pub struct Renames {
     /// The guest's signatures that may have such a field.
     signatures: BTreeMap<String, Signature>,
     definitions: BTreeMap<String, Schema>,
+    /// The records with such a field. They guide the translation of the events and the results of
+    /// workflows, whose types a guest does not declare.
+    records: Schema,
 }
 
 /// What a reply comes from.
@@ -42,6 +45,10 @@ pub enum Callee {
     Several(Vec<Callee>),
     /// The status of a queue's item, which is JSON with this procedure's reply as its `result`.
     Status(String),
+    /// The status of a workflow, which has its result.
+    Workflow,
+    /// The event of a workflow, whose payload is a bulk string.
+    Event,
 }
 
 impl Renames {
@@ -57,7 +64,9 @@ impl Renames {
         let affected = manifest.signatures.iter();
         let affected = affected.filter(|(_, signature)| is_affected(signature));
         let signatures = BTreeMap::from_iter(affected.map(|(n, s)| (n.clone(), s.clone())));
-        (!signatures.is_empty()).then(|| Renames {
+        let records = types::records(manifest, &renamed);
+        (!signatures.is_empty() || manifest.has_workflows()).then(|| Renames {
+            records,
             names,
             signatures,
             definitions: manifest.definitions.clone(),
@@ -91,11 +100,25 @@ impl Renames {
 
     /// Translates a RESP3 reply.
     pub fn reply(&self, callee: &Callee, reply: &[u8]) -> Option<Vec<u8>> {
-        if !self.affects(callee) || !self.names.may_occur_in(reply) {
-            return None;
-        }
+        self.affects(callee).then_some(())?;
+        self.edit(reply, |value| self.reply_value(callee, value))
+    }
+
+    /// Translates the result of a workflow, so that a guard can compare it with this version's.
+    pub fn workflow_result(&self, result: &[u8]) -> Option<Vec<u8>> {
+        let guessed = Type::guessed(
+            &self.records,
+            &self.definitions,
+            Source::GuessedForComparison,
+        )?;
+        self.edit(result, |value| self.names.value(&guessed, value))
+    }
+
+    /// Applies `translate` to a RESP3 value. That returns whether it has changed anything.
+    fn edit(&self, reply: &[u8], translate: impl FnOnce(&mut Value) -> bool) -> Option<Vec<u8>> {
+        self.names.may_occur_in(reply).then_some(())?;
         let mut value = Value::parse(reply, &ReplyLimits::default()).ok()?;
-        self.reply_value(callee, &mut value).then(|| {
+        translate(&mut value).then(|| {
             let mut encoded = Vec::new();
             value.encode(Protocol::Resp3, &mut encoded);
             encoded
@@ -106,13 +129,25 @@ impl Renames {
         match callee {
             Callee::One(name) | Callee::Status(name) => self.signature(name).is_some(),
             Callee::Several(parts) => parts.iter().any(|part| self.affects(part)),
+            Callee::Workflow | Callee::Event => true,
         }
     }
 
     /// Returns whether it has changed the reply.
     fn reply_value(&self, callee: &Callee, reply: &mut Value) -> bool {
         let type_of = |name| Type::of(&self.signature(name)?.reply, &self.definitions);
+        let guessed = || Type::guessed(&self.records, &self.definitions, Source::Guessed);
         match (callee, reply) {
+            (Callee::Workflow, status) => {
+                guessed().is_some_and(|one| self.names.value(&one, status))
+            }
+            (Callee::Event, Value::Bulk(payload)) => {
+                let json = guessed().zip(str::from_utf8(payload).ok());
+                let translated = json.and_then(|(guessed, json)| self.names.json(&guessed, json));
+                translated
+                    .map(|json| *payload = json.into_bytes())
+                    .is_some()
+            }
             (Callee::One(name), reply) => {
                 type_of(name).is_some_and(|one| self.names.value(&one, reply))
             }

@@ -42,7 +42,9 @@ use crate::shared::Shared;
 
 /// Default percentage of the ring that switches to the new version first.
 const CANARY_PERCENT: u8 = 5;
-const ABOUT_RENAMES: &str = "the rename is recorded in the service's settings, which then no longer \
+const RENAME_IN_WORKFLOWS: &str = "in the events and results of workflows, a renamed field is \
+    translated only in an object that has all required fields of its record";
+const RENAME_PINS: &str = "the rename is recorded in the service's settings, which then no longer \
     follow the nodes' flags; change them with `host service set`";
 const ABOUT_ADDITIONS: &str = "clients can use the additions once the rollout's last wave has \
     begun; before that, and after a rollback, the old version";
@@ -172,15 +174,15 @@ pub(super) async fn review(
     plan.warnings.extend(taken_back);
     plan.warnings.extend(harms);
     plan.warnings.extend(calls.warning);
-    let unpinned = view
-        .map()
-        .services()
-        .get(service.name())
-        .filter(|entry| !entry.pinned);
-    if unpinned
-        .is_some_and(|one| FieldNames::update(&one.settings.config, [old.1, new.1]).is_some())
+    if let Some(entry) = view.map().services().get(service.name())
+        && FieldNames::update(&entry.settings.config, [old.1, new.1]).is_some()
     {
-        plan.warnings.push(ABOUT_RENAMES.into());
+        let warnings = [
+            (!entry.pinned, RENAME_PINS),
+            (old.1.has_workflows(), RENAME_IN_WORKFLOWS),
+        ];
+        let warnings = warnings.into_iter().filter(|(applies, _)| *applies);
+        plan.warnings.extend(warnings.map(|(_, text)| text.into()));
     }
     if has_additions {
         plan.warnings.push(match keeps_fields {

@@ -142,7 +142,9 @@ fn forcing<T>(
             terms.force = true;
             let sent = send(&terms)?;
             let why = explain(&refusal).what;
-            session.print(&format!("warning: forced, although {why}\n"))?;
+            session.print(&format!(
+                "warning: this version is loaded, but a deploy would stop with: {why}\n"
+            ))?;
             Ok(sent)
         }
         sent => sent,

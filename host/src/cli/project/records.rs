@@ -174,7 +174,8 @@ pub(super) fn await_repair(session: &Session<'_>, client: &Client, service: &str
     };
     drop(meter);
     warn(&format!(
-        "the indexes are still being updated ({why}); `host status` shows the progress"
+        "the records and their indexes are still being updated ({why}); `host status` shows the \
+         progress"
     ));
 }
 

@@ -36,8 +36,8 @@ pub(super) struct WorkflowInstance {
     callees: Callees,
 }
 
-/// What the open steps of a workflow call in its own service, so that their results can be
-/// translated. It stays empty unless the guest has renamed fields.
+/// Where the results of a workflow's open steps come from, so that they can be translated. It stays
+/// empty unless the guest has renamed fields.
 #[derive(Default)]
 struct Callees {
     by_step: BTreeMap<u32, Callee>,
@@ -47,12 +47,15 @@ struct Callees {
 impl Callees {
     fn note(&mut self, guest: &Guest, progress: &wit::Progress) {
         for step in &progress.begun {
-            if let wit::Action::Call(call) = &step.action
-                && let Some(callee) =
+            let callee = match &step.action {
+                wit::Action::Call(call) => {
                     guest.callee(call.service.as_deref(), &call.command, &call.args)
-            {
-                self.by_step.insert(self.steps, callee);
-            }
+                }
+                wit::Action::Event(_) => Some(Callee::Event),
+                _ => None,
+            };
+            self.by_step
+                .extend(callee.map(|callee| (self.steps, callee)));
             self.steps = self.steps.saturating_add(1);
         }
         for step in &progress.abandoned {

@@ -1,4 +1,4 @@
-//! Plants in beds. The feature `other` renames the field `ml` to `water`, and changes nothing else.
+//! Plants in beds. The feature `other` renames the field `ml` to `amount`, and nothing else.
 
 use guest_sdk::app::prelude::*;
 use schemars::JsonSchema;
@@ -10,14 +10,14 @@ const IS_NEW: bool = cfg!(feature = "other");
 struct Plant {
     id: u64,
     #[serde(default)]
-    #[cfg_attr(feature = "other", serde(rename = "water"))]
+    #[cfg_attr(feature = "other", serde(rename = "amount"))]
     ml: u64,
 }
 
 impl Record for Plant {
     const TABLE: &'static str = "plants";
     const RENAMED: &'static [(&'static str, &'static str)] =
-        if IS_NEW { &[("water", "ml")] } else { &[] };
+        if IS_NEW { &[("amount", "ml")] } else { &[] };
     type Key = u64;
 
     fn key(&self) -> u64 {
@@ -94,6 +94,12 @@ procedures! {
         nursery::push("ordered", Plant { id: 1, ml }).await
     }
 
+    /// The amount in the result of a workflow
+    #[procedure(anonymous)]
+    async fn harvest(id: String) -> Result<Option<u64>> {
+        Ok(workflow::status::<Plant>(&id).await?.result.map(|plant| plant.ml))
+    }
+
     /// The amount in the result of an item
     #[procedure(anonymous)]
     async fn delivered(id: String) -> Result<Option<u64>> {
@@ -114,19 +120,20 @@ queues! {
 workflows! {
     const WORKFLOWS;
 
-    /// Store a plant as number 4. After the event `go`, store its argument as 5, and the stored
-    /// results of a step and a transaction as 6 and 7
+    /// Store a plant as number 4, and wait for the events `gift` and `go`. Then store the argument,
+    /// the results of a step and a transaction, and the gift as numbers 5 to 8
     #[workflow(anonymous)]
-    async fn season(name: String, plant: Plant) -> Result<()> {
+    async fn season(name: String, plant: Plant) -> Result<Plant> {
         let (bed, ml) = (Bed(name), plant.ml);
         let put = |id, ml| bed.put(Plant { id, ml });
         let (in_transaction, _) = workflow::step("both", atomic((put(4, ml), put(4, ml)))).await?;
         let alone = workflow::step("one", put(4, ml)).await?;
+        let gift: Plant = workflow::event("gift").await?;
         workflow::event::<String>("go").await?;
-        for (id, ml) in [(5, ml), (6, alone.ml), (7, in_transaction.ml)] {
+        for (id, ml) in [(5, ml), (6, alone.ml), (7, in_transaction.ml), (8, gift.ml)] {
             workflow::step("later", put(id, ml)).await?;
         }
-        Ok(())
+        Ok(gift)
     }
 }
 

@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::*;
 use crate::app::pattern::Pattern;
+use crate::app::renames::Callee;
 use crate::app::{Route, Table};
 use crate::descriptor::{Aggregate, CommandKind, KeyRange, MergePolicy, Quorum};
 
@@ -173,6 +174,26 @@ fn a_renamed_field_in_a_call_harms_only_the_clients_that_read_it() {
             additions.rename_arguments(service, command, &mut args);
             assert_eq!(args.last().unwrap(), expected.as_bytes());
         }
+    }
+}
+
+#[test]
+fn a_renamed_field_may_change_its_place_in_a_reply() {
+    let old = with_record("id:integer to:integer", json!({}), Visibility::Public);
+    let new = with_record(
+        "at:integer id:integer",
+        json!({"at": "to"}),
+        Visibility::Public,
+    );
+    let (additions, before) = (
+        evolve(&old, &new).additions,
+        b"%2\r\n$2\r\nid\r\n:1\r\n$2\r\nto\r\n:2\r\n",
+    );
+    for (value, agrees) in [(2, true), (3, false)] {
+        let mut reply = format!("%2\r\n$2\r\nat\r\n:{value}\r\n$2\r\nid\r\n:1\r\n").into_bytes();
+        additions.rename_reply(|| Callee::One("FILE".into()), &mut reply);
+        additions.prune_reply(&mut reply, before);
+        assert_eq!(reply == before, agrees);
     }
 }
 

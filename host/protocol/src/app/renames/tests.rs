@@ -1,3 +1,4 @@
+use proptest::prelude::*;
 use serde_json::json;
 
 use super::*;
@@ -203,6 +204,35 @@ fn replies_are_translated_as_maps_and_as_json() {
 }
 
 #[test]
+fn a_record_in_an_event_or_a_result_is_recognised_and_keeps_its_key() {
+    let mut manifest = version("title", json!({}));
+    manifest.tables.get_mut("tickets").unwrap().record["required"] = json!(["id", "title"]);
+    let renames = Renames::of(&manifest, &FieldNames::default()).unwrap();
+    let resp = |value: Value| {
+        let mut bytes = Vec::new();
+        value.encode(Protocol::Resp3, &mut bytes);
+        bytes
+    };
+    let event = |json: &str| renames.reply(&Callee::Event, &resp(Value::bulk(json)));
+    let received = r#"{"all":[{"id":1,"title":[2],"subject":[2]}]}"#;
+    let sent = r#"{"all":[{"id":1,"subject":[2]}]}"#;
+    assert_eq!(event(sent), Some(resp(Value::bulk(received))));
+    assert_eq!(event(r#"{"to":"ada","subject":"a"}"#), None);
+
+    let map = |names: &[&str]| {
+        let members = names.iter().map(|name| (Value::bulk(*name), Value::Int(1)));
+        resp(Value::Map(members.collect()))
+    };
+    let result = map(&["id", "subject"]);
+    let read = renames.reply(&Callee::Workflow, &result);
+    assert_eq!(read, Some(map(&["id", "subject", "title"])));
+    assert_eq!(
+        renames.workflow_result(&result),
+        Some(map(&["id", "title"]))
+    );
+}
+
+#[test]
 fn endless_types_and_deep_values_are_bounded() {
     let endless = json!({"anyOf": [{"$ref": "#"}, ticket_type()]});
     assert_eq!(
@@ -222,4 +252,33 @@ fn endless_types_and_deep_values_are_bounded() {
         read(&renames, &nested("subject", 2000)),
         nested("subject", 2000)
     );
+}
+
+proptest! {
+    #[test]
+    fn a_translation_changes_no_value_and_can_be_undone(
+        texts in prop::collection::vec(".*|subject|title", 1..6),
+        is_pretty: bool,
+    ) {
+        let chain = |name: &str| {
+            let link = |parent, text| json!({name: text, "parent": parent, "x": {"title": text}});
+            let value = texts.iter().fold(Schema::Null, link);
+            if is_pretty { format!("{value:#}") } else { value.to_string() }
+        };
+        let [old, new] = ["subject", "title"].map(|name| version(name, ticket_type()));
+        let names = FieldNames::default().with(&new);
+        let [old, new] = [old, new].map(|one| Renames::of(&one, &names).unwrap());
+        let received = read(&new, &chain("subject"));
+        let parse = |json: &str| json.parse::<Schema>().unwrap();
+        prop_assert_eq!(parse(&received), parse(&chain("title")));
+        prop_assert_eq!(read(&old, &received), chain("subject"));
+    }
+
+    #[test]
+    fn malformed_json_stays_malformed(
+        text in r#"\{("subject"|"parent"|[{}\[\]:,"\\ 1é]){0,24}"#,
+    ) {
+        let is_json = |text: &str| text.parse::<Schema>().is_ok();
+        prop_assert_eq!(is_json(&read(&renames(ticket_type()), &text)), is_json(&text));
+    }
 }

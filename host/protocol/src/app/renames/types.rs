@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value as Schema;
 
-use crate::app::Table;
 use crate::app::schema::{
     RENAMED, field, list, may_be_object, properties, resolve, stored_name, tags, takes,
 };
+use crate::app::{Manifest, Table};
 
 /// Bounds the recursion through recursive types. `serde_json` has the same limit.
 const DEPTH_MAX: usize = 128;
@@ -23,6 +23,19 @@ pub(super) struct Type<'a> {
     root: &'a Schema,
     definitions: &'a Definitions,
     depth: usize,
+    source: Source,
+}
+
+/// How the type of a value is known.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Source {
+    /// A signature declares it.
+    Declared,
+    /// It is unknown, so any object in it that has the required fields of a table's record counts
+    /// as one. That may be wrong, so its key is kept, and the other name is added.
+    Guessed,
+    /// Like `Guessed`, but the key is replaced, because the value is only compared.
+    GuessedForComparison,
 }
 
 impl<'a> Type<'a> {
@@ -33,22 +46,48 @@ impl<'a> Type<'a> {
             root,
             definitions,
             depth: 0,
+            source: Source::Declared,
         };
         outer.inner(vec![root])
+    }
+
+    /// The type of a value that may have one of these [`records`] anywhere in it.
+    pub(super) fn guessed(
+        records: &'a Schema,
+        definitions: &'a Definitions,
+        source: Source,
+    ) -> Option<Type<'a>> {
+        Some(Type {
+            source,
+            ..Type::of(records, definitions)?
+        })
+    }
+
+    /// Whether a renamed field must keep its key beside the new one.
+    pub(super) fn keeps_keys(&self) -> bool {
+        self.source == Source::Guessed
     }
 
     /// The type of an array's item.
     pub(super) fn item(&self, nth: usize) -> Option<Type<'a>> {
         let item = |one: &&'a Schema| list(one, "prefixItems").get(nth).or(one.get("items"));
-        self.inner(self.variants.iter().filter_map(item).collect())
+        self.part(item)
     }
 
     /// Narrows the type to the variants that an object may have. `text_of` returns one of its
-    /// members if that is a string, as the tag of a union is.
-    pub(super) fn object(&self, text_of: impl Fn(&str) -> Option<String>) -> Type<'a> {
+    /// members if that is a string, as the tag of a union is. `has` tells whether it has a field
+    /// under any name.
+    pub(super) fn object(
+        &self,
+        text_of: impl Fn(&str) -> Option<String>,
+        has: impl Fn(&str) -> bool,
+    ) -> Type<'a> {
         let may_match = |variant: &&Schema| {
             let differs = |(name, tag)| text_of(name).is_some_and(|actual| actual != tag);
-            may_be_object(variant) && !tags(variant).any(differs)
+            let mut required = list(variant, "required").iter().filter_map(Schema::as_str);
+            may_be_object(variant)
+                && !tags(variant).any(differs)
+                && (self.source == Source::Declared || required.all(&has))
         };
         Type {
             variants: self.variants.iter().copied().filter(may_match).collect(),
@@ -59,7 +98,7 @@ impl<'a> Type<'a> {
     /// The type of an object's member.
     pub(super) fn member(&self, name: &str) -> Option<Type<'a>> {
         let member = |one: &&'a Schema| field(one, name).or(one.get("additionalProperties"));
-        self.inner(self.variants.iter().filter_map(member).collect())
+        self.part(member)
     }
 
     /// Whether a variant has a field of this name.
@@ -70,6 +109,13 @@ impl<'a> Type<'a> {
     /// Whether some variant [takes] a key as it is.
     pub(super) fn takes(&self, key: &str) -> bool {
         self.variants.iter().any(|one| takes(one, key))
+    }
+
+    fn part(&self, of_variant: impl Fn(&&'a Schema) -> Option<&'a Schema>) -> Option<Type<'a>> {
+        self.inner(match self.source {
+            Source::Declared => self.variants.iter().filter_map(of_variant).collect(),
+            Source::Guessed | Source::GuessedForComparison => vec![self.root],
+        })
     }
 
     fn inner(&self, mut unvisited: Vec<&'a Schema>) -> Option<Type<'a>> {
@@ -108,6 +154,15 @@ pub(super) fn stored_names<'a>(
     names
         .map(|(name, _)| (&**name, stored_name(table.record.get(RENAMED), name)))
         .collect()
+}
+
+/// The union of the records that have a field with one of these names.
+pub(super) fn records(manifest: &Manifest, names: &BTreeSet<&str>) -> Schema {
+    let tables = manifest.tables.values();
+    let types = tables.filter_map(|table| Type::of(&table.record, &manifest.definitions));
+    let variants = types.flat_map(|one| one.variants);
+    let affected = variants.filter(|one| names.iter().any(|name| field(one, name).is_some()));
+    serde_json::json!({"anyOf": Vec::from_iter(affected)})
 }
 
 /// Whether an object anywhere in a schema has a field with one of these names.

@@ -1,4 +1,4 @@
-//! Replaces the keys of renamed fields in one JSON or RESP value of a known type.
+//! Replaces the keys of renamed fields in one JSON or RESP value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -55,25 +55,25 @@ impl OwnNames {
     /// Translates `part`, which is a slice of `json`. It replaces only the keys, because parsing
     /// and printing the rest could round a number.
     pub(super) fn json_part(&self, declared: &Type<'_>, json: &str, part: &str) -> Option<String> {
-        let mut keys = Vec::new();
-        self.find_keys(declared, part, &mut keys);
-        keys.first()?;
+        let mut edits = Vec::new();
+        self.find_edits(declared, part, &mut edits);
+        edits.first()?;
         let (mut translated, mut copied) = (String::new(), 0);
-        for (key, own_name) in keys {
+        for (key, replacement) in edits {
             let start = key.as_ptr().addr() - json.as_ptr().addr();
             translated += json.get(copied..start)?;
-            translated += &serde_json::Value::from(own_name).to_string();
+            translated += &replacement;
             copied = start + key.len();
         }
         Some(translated + json.get(copied..)?)
     }
 
-    /// Lists the keys to replace in their order, each as a slice of `json` and with its new name.
-    fn find_keys<'j, 's>(
-        &'s self,
+    /// Lists the keys to replace in their order, each as a slice of `json` and with its new text.
+    fn find_edits<'j>(
+        &self,
         declared: &Type<'_>,
         json: &'j str,
-        found: &mut Vec<(&'j str, &'s str)>,
+        edits: &mut Vec<(&'j str, String)>,
     ) {
         let is_nested = |json: &str| json.starts_with(['{', '[']);
         if json.trim_ascii_start().starts_with('[') {
@@ -82,7 +82,7 @@ impl OwnNames {
                 if is_nested(item)
                     && let Some(inner) = declared.item(nth)
                 {
-                    self.find_keys(&inner, item, found);
+                    self.find_edits(&inner, item, edits);
                 }
             }
             return;
@@ -90,15 +90,22 @@ impl OwnNames {
         let members = members_of(json);
         let text = |json: &str| serde_json::from_str::<String>(json).ok();
         let keys = Vec::from_iter(members.iter().map(|(key, _)| text(key).unwrap_or_default()));
-        let object =
-            declared.object(|tag| text(members.get(keys.iter().position(|key| key == tag)?)?.1));
-        let own_names = self.own_names_in(&object, &keys);
+        let value_at = |position| text(members.get::<usize>(position)?.1);
+        let (object, own_names) = self.own_names_in(declared, &keys, value_at);
         for ((&(raw_key, value), key), own_name) in members.iter().zip(&keys).zip(own_names) {
-            found.extend(own_name.map(|name| (raw_key, name)));
+            match own_name.map(serde_json::Value::from) {
+                // A copy is not translated further. That could double the size at each level.
+                Some(name) if object.keeps_keys() => {
+                    edits.push((raw_key, format!("{name}:{value},{raw_key}")));
+                    continue;
+                }
+                Some(name) => edits.push((raw_key, name.to_string())),
+                None => {}
+            }
             if is_nested(value)
                 && let Some(inner) = object.member(own_name.unwrap_or(key))
             {
-                self.find_keys(&inner, value, found);
+                self.find_edits(&inner, value, edits);
             }
         }
     }
@@ -114,23 +121,7 @@ impl OwnNames {
                         (declared.item(nth)).is_some_and(|inner| self.value(&inner, item));
                 }
             }
-            Value::Map(members) => {
-                let text = |value: &Value| value.as_str().map(String::from);
-                let keys =
-                    Vec::from_iter(members.iter().map(|(key, _)| text(key).unwrap_or_default()));
-                let object = declared
-                    .object(|tag| text(&members.get(keys.iter().position(|key| key == tag)?)?.1));
-                let own_names = self.own_names_in(&object, &keys);
-                for (((raw_key, value), key), own_name) in
-                    members.iter_mut().zip(&keys).zip(own_names)
-                {
-                    if let Some(name) = own_name {
-                        (*raw_key, has_changed) = (Value::bulk(name), true);
-                    }
-                    let inner = object.member(own_name.unwrap_or(key));
-                    has_changed |= inner.is_some_and(|inner| self.value(&inner, value));
-                }
-            }
+            Value::Map(members) => has_changed = self.map(declared, members),
             Value::Verbatim { text, .. } => {
                 if let Some(translated) = self.json(declared, text) {
                     (*text, has_changed) = (translated, true);
@@ -141,9 +132,45 @@ impl OwnNames {
         has_changed
     }
 
-    /// The new name of each key of an object, if it gets one. The type must declare that name and
-    /// not the key, and the object must lack it. So no value that the guest could read is replaced.
-    fn own_names_in(&self, object: &Type<'_>, keys: &[String]) -> Vec<Option<&str>> {
+    fn map(&self, declared: &Type<'_>, members: &mut Vec<(Value, Value)>) -> bool {
+        let text = |value: &Value| value.as_str().map(String::from);
+        let keys = Vec::from_iter(members.iter().map(|(key, _)| text(key).unwrap_or_default()));
+        let value_at = |position| text(&members.get::<usize>(position)?.1);
+        let (object, own_names) = self.own_names_in(declared, &keys, value_at);
+        let (mut has_changed, mut copies) = (false, Vec::new());
+        for (((raw_key, value), key), own_name) in members.iter_mut().zip(&keys).zip(own_names) {
+            has_changed |= own_name.is_some();
+            match own_name.map(Value::bulk) {
+                Some(name) if object.keeps_keys() => {
+                    copies.push((name, value.clone()));
+                    continue;
+                }
+                Some(name) => *raw_key = name,
+                None => {}
+            }
+            let inner = object.member(own_name.unwrap_or(key));
+            has_changed |= inner.is_some_and(|inner| self.value(&inner, value));
+        }
+        members.append(&mut copies);
+        has_changed
+    }
+
+    /// The type of an object, and the new name of each of its keys, if that gets one. The type must
+    /// declare that name and not the key, and the object must lack it. So no value that the guest
+    /// could read is replaced. `text_at` returns the member at a position, if that is a string.
+    fn own_names_in<'t>(
+        &self,
+        declared: &Type<'t>,
+        keys: &[String],
+        text_at: impl Fn(usize) -> Option<String>,
+    ) -> (Type<'t>, Vec<Option<&str>>) {
+        let is_name_of = |key: &String, field: &str| {
+            key == field || self.0.get(key).is_some_and(|own| own.contains(field))
+        };
+        let object = declared.object(
+            |tag| text_at(keys.iter().position(|key| is_name_of(key, tag))?),
+            |field| keys.iter().any(|key| is_name_of(key, field)),
+        );
         let mut present = BTreeSet::from_iter(keys.iter().map(String::as_str));
         let own_name = |key: &String| {
             let names = (self.0.get(key)).filter(|_| !object.takes(key))?;
@@ -152,7 +179,8 @@ impl OwnNames {
                 .find(|name| present.insert(name))
                 .map(String::as_str)
         };
-        keys.iter().map(own_name).collect()
+        let own_names = keys.iter().map(own_name).collect();
+        (object, own_names)
     }
 }
 
