@@ -10,6 +10,8 @@ pub mod binding;
 pub mod end_user;
 pub mod evolution;
 pub mod files;
+#[doc(hidden)]
+pub mod host_commands;
 pub mod pattern;
 #[doc(hidden)]
 pub mod renames;

@@ -5,10 +5,10 @@
 //! any command. No command reads the guest's declarations, so all versions give the same results.
 
 use vnode_protocol::app::Visibility;
+use vnode_protocol::app::host_commands::PUSH_SUFFIX;
 use vnode_protocol::descriptor::CommandKind;
 
 const KEY_PREFIX: &str = "queue:";
-const PUSH_SUFFIX: &str = ".PUSH";
 const TIMER_PREFIX: &[u8] = b"\xffitems:";
 /// The longest name of a queue, which leaves room for the suffix in a command's name.
 pub const NAME_BYTES_MAX: usize = 32 - PUSH_SUFFIX.len();
@@ -32,9 +32,6 @@ pub fn name_in(key: &[u8]) -> Option<&str> {
 pub fn push_command(name: &str) -> String {
     format!("{name}{PUSH_SUFFIX}")
 }
-
-/// The position of an item's own arguments in a push, after the queue's key and the options.
-pub const ITEM_START: usize = 2;
 
 /// The queue to which this command pushes, if the guest has that queue.
 pub fn pushed_queue(command: &str) -> Option<&str> {

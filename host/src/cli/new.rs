@@ -126,7 +126,9 @@ fn with_installed_name(markdown: &str, program: &str) -> String {
         .enumerate()
         .map(|(nth, part)| match nth % 2 {
             0 => part.to_owned(),
-            _ => part.replace("\nhost ", &format!("\n{program} ")),
+            _ => ["\n", "\n$ "].iter().fold(part.to_owned(), |code, start| {
+                code.replace(&format!("{start}host "), &format!("{start}{program} "))
+            }),
         });
     Vec::from_iter(parts).join("```")
 }
@@ -236,7 +238,7 @@ mod tests {
 
     #[test]
     fn only_the_commands_in_a_document_get_the_installed_name() {
-        let page = "The\nhost runs `NAME dev`.\n```sh\nNAME deploy\n```\nhost again";
+        let page = "The\nhost runs `NAME dev`.\n```sh\nNAME deploy\n$ NAME call\n```\nhost again";
         let written = with_installed_name(&page.replace("NAME", "host"), "vnode-host");
         assert_eq!(written, page.replace("NAME", "vnode-host"));
     }

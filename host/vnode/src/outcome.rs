@@ -20,8 +20,6 @@ use vnode_ring::strong::encode;
 use vnode_store::RowKey;
 use vnode_wasm::{Answer, CoveragePage, Done, Lifetime, Lifetimes, VnodeState};
 
-pub(crate) use self::pruning::prune_arguments;
-
 pub(crate) use self::example::Sample;
 pub(crate) use self::sensitive::SensitiveCommands;
 use crate::excerpt::{SHOWN_MAX, cut};

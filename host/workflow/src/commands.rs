@@ -2,6 +2,7 @@
 //! workflow's id, and are replicated, guarded and backed up like the guest's own.
 
 use vnode_protocol::app::Visibility;
+use vnode_protocol::app::host_commands::SIGNAL;
 use vnode_protocol::descriptor::{Aggregate, CommandKind, CommandSpec, KeyRange, Quorum};
 
 /// One of the commands that all workflows share.
@@ -72,7 +73,7 @@ impl Command {
     fn row(self) -> (&'static str, CommandKind, i32, &'static str, &'static str) {
         use CommandKind::{Coverage, Read, Write};
         match self {
-            Command::Signal => ("WORKFLOW.SIGNAL", Write, 4, "id event payload", "Send an event to a workflow"),
+            Command::Signal => (SIGNAL, Write, 4, "id event payload", "Send an event to a workflow"),
             Command::Cancel => ("WORKFLOW.CANCEL", Write, 2, "id", "Cancel a workflow"),
             Command::Retry => ("WORKFLOW.RETRY", Write, 2, "id", "Continue a stuck or failed workflow"),
             Command::Terminate => ("WORKFLOW.TERMINATE", Write, -2, "id [force]", "End a workflow at once"),

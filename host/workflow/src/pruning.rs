@@ -1,6 +1,7 @@
 //! Removes a new version's [`Additions`] from the values inside a workflow's rows and tasks.
 
 use vnode_protocol::app::additions::Additions;
+use vnode_protocol::app::renames::Renames;
 use vnode_replica::tasks::Invocation;
 use vnode_ring::strong::{decode, encode};
 
@@ -15,16 +16,9 @@ pub fn prune_head(additions: &Additions, key: &[u8], new: &mut Vec<u8>, old: &[u
     let Some((mut head, old)) = decode::<Head>(new).zip(decode::<Head>(old)) else {
         return;
     };
-    additions.rename_arguments(None, &head.name, &mut head.args);
-    additions.prune_arguments(&head.name, &mut head.args, &old.args);
+    additions.prune_call((None, &head.name), &mut head.args, &old.args);
     if let (State::Finished { result, .. }, Some(old)) = (&mut head.state, old.value()) {
-        if let Some(renamed) = additions
-            .renames()
-            .and_then(|all| all.workflow_result(result))
-        {
-            *result = renamed;
-        }
-        additions.prune_reply(result, old);
+        additions.prune_result(result, old, Renames::workflow_result);
     }
     *new = encode(&head);
 }
@@ -37,8 +31,8 @@ pub fn prune_attempt(additions: &Additions, new: &mut Invocation, old: &Invocati
         && detail != old
         && let Some(((mut new, caller), (old, _))) = call(detail).zip(call(old))
     {
-        additions.rename_arguments(new.service.as_deref(), &new.run.command, &mut new.run.args);
-        additions.prune_arguments(&new.run.command, &mut new.run.args, &old.run.args);
+        let callee = (new.service.as_deref(), &*new.run.command);
+        additions.prune_call(callee, &mut new.run.args, &old.run.args);
         *detail = encode(&(new, caller));
     }
 }

@@ -122,10 +122,14 @@ fn the_guard_finds_no_difference_while_procedures_call_the_other_version() {
         let bed = beds.next()?.to_string();
         call(&site, "defer", json!([format!("bed:{bed}"), 100]));
         assert_eq!(call(&site, "relay", json!([bed, 100])), 100);
-        let other = format!("other{bed}");
-        begin_season(node, &other, "ml");
-        node.client()
-            .run(&format!("garden.WORKFLOW.SIGNAL {other} go on"));
+        // A workflow stores its argument as it was sent, which may be with the new name.
+        for field in ["ml", "amount"] {
+            let args = json!([format!("{field}{bed}"), {"id": 0, field: 100}]);
+            call(&site, "season", args.clone());
+            call(&site, "donate", args.clone());
+            let harvest = || call(&site, "harvest", json!([args[0]])).as_u64();
+            assert_eq!(eventually("the workflow to complete", harvest), 100);
+        }
         let all = plants(&site, &bed);
         assert!(
             all == watered(5, "ml") || all == watered(5, "amount"),
@@ -146,6 +150,7 @@ fn the_guard_finds_no_difference_while_procedures_call_the_other_version() {
             "RELAY",
             "NURSERY",
             "SEASON",
+            "DONATE",
             "WORKFLOW.STEP",
         ]
         .into_iter()

@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use serde_json::Value as Json;
 
 use super::atomic;
-use super::renames::{Callee, Renames};
+use super::renames::Renames;
 use crate::resp::Protocol;
 use crate::resp::value::Value;
 use crate::resp::wire::ReplyLimits;
@@ -118,34 +118,41 @@ impl Additions {
         }
     }
 
-    /// Gives the old version's names to the renamed fields in the arguments of a call, which may be
-    /// a transaction. For another service they remain a difference, because it cannot translate.
+    /// Like [`prune_arguments`](Self::prune_arguments), but first gives the old version's names to
+    /// renamed fields. For another service they remain a difference, because it cannot translate.
     #[doc(hidden)]
-    pub fn rename_arguments(&self, service: Option<&str>, command: &str, args: &mut [Vec<u8>]) {
+    pub fn prune_call(
+        &self,
+        (service, command): (Option<&str>, &str),
+        new: &mut Vec<Vec<u8>>,
+        old: &[Vec<u8>],
+    ) {
         let is_own = service.is_none_or(|name| name.eq_ignore_ascii_case(&self.service));
-        let Some(renames) = self.renames().filter(|_| is_own) else {
-            return;
-        };
-        let renamed = match atomic::commands(args).filter(|_| command == atomic::ATOMIC) {
-            None => renames.arguments(command, args).unwrap_or_default(),
-            Some(commands) => Vec::from_iter(commands.into_iter().flat_map(|(name, args)| {
-                let args = renames
-                    .arguments(name, args)
-                    .unwrap_or_else(|| args.to_vec());
-                [args.len().to_string().into(), name.into()]
-                    .into_iter()
-                    .chain(args)
-            })),
-        };
-        std::iter::zip(args, renamed).for_each(|(arg, renamed)| *arg = renamed);
+        let renames = self.renames().filter(|_| is_own);
+        let renamed = renames.and_then(|all| all.sent_arguments(command, new));
+        // Both versions may pass a stored value on unread, whichever names it has.
+        for ((new, renamed), old) in new.iter_mut().zip(renamed.unwrap_or_default()).zip(old) {
+            if new != old {
+                *new = renamed;
+            }
+        }
+        self.prune_arguments(command, new, old);
     }
 
-    /// Gives the old version's names to the renamed fields of a RESP3 reply.
+    /// Like [`prune_reply`](Self::prune_reply), but first gives the old version's names to renamed
+    /// fields with `rename`.
     #[doc(hidden)]
-    pub fn rename_reply(&self, callee: impl FnOnce() -> Callee, reply: &mut Vec<u8>) {
-        if let Some(renamed) = self.renames().and_then(|all| all.reply(&callee(), reply)) {
-            *reply = renamed;
+    pub fn prune_result(
+        &self,
+        new: &mut Vec<u8>,
+        old: &[u8],
+        rename: impl FnOnce(&Renames, &[u8]) -> Option<Vec<u8>>,
+    ) {
+        let renames = self.renames().filter(|_| new != old);
+        if let Some(renamed) = renames.and_then(|all| rename(all, new)) {
+            *new = renamed;
         }
+        self.prune_reply(new, old);
     }
 
     /// Prunes one RESP3 value.

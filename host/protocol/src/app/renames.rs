@@ -19,6 +19,8 @@ use serde_json::Value as Schema;
 pub use self::history::FieldNames;
 use self::types::{Source, Type};
 use self::values::{OwnNames, members_of};
+use super::atomic::{self, ATOMIC};
+use super::host_commands::{ITEM_START, PUSH_SUFFIX, SIGNAL};
 use super::{Manifest, Signature};
 use crate::resp::Protocol;
 use crate::resp::value::Value;
@@ -104,14 +106,45 @@ impl Renames {
         self.edit(reply, |value| self.reply_value(callee, value))
     }
 
+    /// Translates the arguments of any call, so that a guard can compare them with this version's.
+    /// Unlike [`arguments`](Self::arguments), it also looks into the host's own commands.
+    pub(super) fn sent_arguments(&self, command: &str, args: &[Vec<u8>]) -> Option<Vec<Vec<u8>>> {
+        if command == ATOMIC {
+            let commands = atomic::commands(args)?
+                .into_iter()
+                .flat_map(|(name, args)| {
+                    let own = (name != ATOMIC).then(|| self.sent_arguments(name, args));
+                    let head = [args.len().to_string().into(), name.into()];
+                    head.into_iter()
+                        .chain(own.flatten().unwrap_or_else(|| args.to_vec()))
+                });
+            Some(commands.collect())
+        } else if command == SIGNAL {
+            let (payload, head) = args.split_last()?;
+            let payload = self
+                .names
+                .json(&self.compared()?, str::from_utf8(payload).ok()?)?;
+            Some([head, &[payload.into_bytes()]].concat())
+        } else if let Some(procedure) = command.strip_suffix(PUSH_SUFFIX) {
+            let (head, item) = args.split_at_checked(ITEM_START)?;
+            Some([head, &self.arguments(procedure, item)?].concat())
+        } else {
+            self.arguments(command, args)
+        }
+    }
+
     /// Translates the result of a workflow, so that a guard can compare it with this version's.
     pub fn workflow_result(&self, result: &[u8]) -> Option<Vec<u8>> {
-        let guessed = Type::guessed(
+        let guessed = self.compared()?;
+        self.edit(result, |value| self.names.value(&guessed, value))
+    }
+
+    fn compared(&self) -> Option<Type<'_>> {
+        Type::guessed(
             &self.records,
             &self.definitions,
             Source::GuessedForComparison,
-        )?;
-        self.edit(result, |value| self.names.value(&guessed, value))
+        )
     }
 
     /// Applies `translate` to a RESP3 value. That returns whether it has changed anything.

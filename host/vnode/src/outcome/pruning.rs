@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use vnode_protocol::app::additions::Additions;
 use vnode_protocol::app::renames::Callee;
-use vnode_queue::commands::{ITEM_START, pushed_queue};
 use vnode_replica::entities::shared::Update;
 use vnode_replica::tables::TableKey;
 use vnode_replica::tasks::{Action, Deferred};
@@ -26,8 +25,7 @@ impl Outcome {
         }
         let whole = self.clone();
         if let (Ok(new), Ok(old)) = (&mut self.reply, &old.reply) {
-            additions.rename_reply(callee, new);
-            additions.prune_reply(new, old);
+            additions.prune_result(new, old, |renames, reply| renames.reply(&callee(), reply));
         }
         // The old version may use a table without declaring it.
         let table_of = |key: &Vec<u8>| TableKey::of(key).map(|row| row.table);
@@ -123,21 +121,7 @@ fn prune_action(additions: &Additions, new: &mut Action, old: &Action) {
         }
     };
     if let Some(((service, new), old)) = call.zip(old.invocation()) {
-        prune_arguments(additions, (service, &new.command), &mut new.args, &old.args);
+        additions.prune_call((service, &new.command), &mut new.args, &old.args);
         pruning::prune_attempt(additions, new, old);
     }
-}
-
-/// Prunes the arguments of a call, after giving them the old version's names.
-pub(crate) fn prune_arguments(
-    additions: &Additions,
-    (service, command): (Option<&str>, &str),
-    new: &mut Vec<Vec<u8>>,
-    old: &[Vec<u8>],
-) {
-    match pushed_queue(command).zip(new.get_mut(ITEM_START..)) {
-        Some((procedure, item)) => additions.rename_arguments(service, procedure, item),
-        None => additions.rename_arguments(service, command, new),
-    }
-    additions.prune_arguments(command, new, old);
 }

@@ -4,8 +4,6 @@ use vnode_protocol::app::additions::Additions;
 use vnode_protocol::app::renames::Callee;
 use vnode_wasm::app::{Call, HttpResponse, Input, Progress, Step};
 
-use crate::outcome::prune_arguments;
-
 /// Whether the input has an argument, a field or a parameter that the old version does not know.
 pub(super) fn uses(additions: &Additions, procedure: &str, input: &Input) -> bool {
     match input {
@@ -39,8 +37,8 @@ pub(super) fn prune(additions: &Additions, procedure: &str, new: &mut Progress, 
             (new.iter_mut().zip(old)).for_each(|(new, old)| prune_call(additions, new, old));
         }
         (Step::Replied(new), Step::Replied(old)) => {
-            additions.rename_reply(|| Callee::One(procedure.into()), new);
-            additions.prune_reply(new, old);
+            let callee = || Callee::One(procedure.into());
+            additions.prune_result(new, old, |renames, reply| renames.reply(&callee(), reply));
         }
         (Step::Responded(new), Step::Responded(old)) => {
             prune_response(additions, procedure, new, old);
@@ -53,7 +51,7 @@ fn prune_call(additions: &Additions, new: &mut Call, old: &Call) {
     match (new, old) {
         (Call::Command(new), Call::Command(old)) => {
             let callee = (new.service.as_deref(), &*new.command);
-            prune_arguments(additions, callee, &mut new.args, &old.args);
+            additions.prune_call(callee, &mut new.args, &old.args);
         }
         (Call::SignToken(new), Call::SignToken(old)) => {
             additions.prune_text(&mut new.claims, &old.claims);

@@ -94,6 +94,13 @@ procedures! {
         nursery::push("ordered", Plant { id: 1, ml }).await
     }
 
+    /// Send both events to a workflow
+    #[procedure(anonymous)]
+    async fn donate(id: String, plant: Plant) -> Result<bool> {
+        workflow::signal(&id, "gift", &plant).await?;
+        workflow::signal(&id, "go", &String::new()).await
+    }
+
     /// The amount in the result of a workflow
     #[procedure(anonymous)]
     async fn harvest(id: String) -> Result<Option<u64>> {

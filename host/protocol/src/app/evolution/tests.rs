@@ -165,14 +165,23 @@ fn a_renamed_field_in_a_call_harms_only_the_clients_that_read_it() {
         let additions = evolve(&old, &new).additions;
         assert!(!additions.requires_new_replies());
         let [sent, read] = [r#"{"title":"a"}"#, r#"{"subject":"a"}"#];
-        for (service, command, head, expected) in [
-            (None, "FILE", &[][..], read),
-            (Some("Tracker"), "VNODE.ATOMIC", &["1", "FILE"], read),
-            (Some("archive"), "FILE", &[], sent),
+        for (callee, head, old, agrees) in [
+            ((None, "FILE"), &[][..], read, true),
+            ((None, "FILE"), &[], sent, true),
+            ((None, "FILE"), &[], r#"{"subject":"b"}"#, false),
+            ((None, "WORKFLOW.SIGNAL"), &["id", "event"], read, true),
+            (
+                (Some("Tracker"), "VNODE.ATOMIC"),
+                &["3", "FILE.PUSH", "queue:FILE", "{}"],
+                read,
+                true,
+            ),
+            ((Some("archive"), "FILE"), &[], read, false),
         ] {
-            let mut args = Vec::from_iter(head.iter().chain([&sent]).map(|one| Vec::from(*one)));
-            additions.rename_arguments(service, command, &mut args);
-            assert_eq!(args.last().unwrap(), expected.as_bytes());
+            let args = |last| Vec::from_iter(head.iter().chain([&last]).map(|one| Vec::from(*one)));
+            let mut new = args(sent);
+            additions.prune_call(callee, &mut new, &args(old));
+            assert_eq!(new == args(old), agrees, "{callee:?} {old}");
         }
     }
 }
@@ -191,8 +200,8 @@ fn a_renamed_field_may_change_its_place_in_a_reply() {
     );
     for (value, agrees) in [(2, true), (3, false)] {
         let mut reply = format!("%2\r\n$2\r\nat\r\n:{value}\r\n$2\r\nid\r\n:1\r\n").into_bytes();
-        additions.rename_reply(|| Callee::One("FILE".into()), &mut reply);
-        additions.prune_reply(&mut reply, before);
+        let callee = Callee::One("FILE".into());
+        additions.prune_result(&mut reply, before, |all, reply| all.reply(&callee, reply));
         assert_eq!(reply == before, agrees);
     }
 }
