@@ -335,6 +335,8 @@ pub struct Workflow {
     pub procedure: Procedure,
     #[doc(hidden)]
     pub retention: Duration,
+    #[doc(hidden)]
+    pub result: types::Describe,
 }
 
 /// One route of [`routes!`](crate::routes).

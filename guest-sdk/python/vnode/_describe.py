@@ -34,7 +34,7 @@ def describe(app: App) -> tuple[dict[str, Types], dict[str, Schema]]:
 
 
 def describe_private(app: App) -> dict[str, Types]:
-    """The types of the other calls and of the tables, and the limits of the queues."""
+    """The types of the other calls, the tables and the workflows' results, and queues' limits."""
     private = (name for name in app.signatures if not app.policies[name].is_public)
     described = {name: _of_call(app, name, _self_contained) for name in private}
     for name, route in app.handlers.items():
@@ -45,6 +45,8 @@ def describe_private(app: App) -> dict[str, Types]:
         described[f"table:{name}"] = Types(parameters, _of_records(table))
     for name, queue in app.queues.items():
         described[f"queue:{name}"] = Types([], queue.limits)
+    for name in app.workflows:
+        described[f"result:{name}"] = Types([], _self_contained(app.signatures[name].result))
     return described
 
 

@@ -329,6 +329,7 @@ macro_rules! workflows {
                     }),
                 },
                 retention: [$($retention,)? ::std::time::Duration::from_secs(7 * 86_400)][0],
+                result: $crate::describe_types!(() -> <$result as values::Returns>::Value),
             }
         }),+];
 

@@ -6,7 +6,8 @@ import * as z from 'zod';
 import { parseJson, writeJson } from '../src/app/native.ts';
 import { decodeArgument, decodeReply, encodeArgument, encodeReply } from '../src/app/values.ts';
 import { fromText } from '../src/binary.ts';
-import { app, entity, procedure, Response, route, workflow, type Schema } from '../src/index.ts';
+import { app, entity, event, procedure, Response, route, workflow } from '../src/index.ts';
+import type { Schema } from '../src/index.ts';
 import { toResp } from '../src/resp.ts';
 import { TestHost } from '../src/testing/index.ts';
 
@@ -109,6 +110,8 @@ test('the signatures have what web clients may call, with shared named types', (
     },
   });
   const run = () => assert.fail();
+  event('paid', Item);
+  for (const payload of [Item, Tree]) event('ambiguous', payload);
   const guest = app({
     name: 'test',
     entities: [
@@ -129,6 +132,9 @@ test('the signatures have what web clients may call, with shared named types', (
   const key = '{"type":"string","pattern":"^a\\\\.b:"}';
   const [hidden] = signatures.splice(1, 1);
   assert.match(`${hidden?.name} ${hidden?.reply}`, /^HIDDEN .*"properties"/);
+  const stored = signatures.splice(-2);
+  assert.deepEqual(stored.map(({ name }) => name), ['result:FLOW', 'event:paid']);
+  for (const { reply } of stored) assert.match(reply, /"properties"/);
   assert.deepEqual(signatures, [
     { name: 'ADD_ITEM', parameters: [['key', key], ['item', item]], reply: '{"type":"null"}' },
     { name: 'TREE', parameters: [], reply: '{"$ref":"#/$defs/TREE_returns"}' },

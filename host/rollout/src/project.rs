@@ -9,7 +9,7 @@ use vnode_ring::map::web::SecretValue;
 use vnode_ring::service::{Change, Deployment, ServiceError, ServiceEvent, Settings};
 use vnode_ring::{MapChange, Release, RolloutEvent, RolloutOptions};
 use vnode_runtime::tasks::schedules;
-use vnode_wasm::Guest;
+use vnode_wasm::{Guest, ReadableSecrets};
 
 use crate::RolloutManager;
 use crate::deploy::{DeployError, check_succession};
@@ -104,8 +104,15 @@ impl<'a> Checked<'a> {
         let settings = &entry
             .ok_or_else(|| ServiceError::Unknown(name.to_owned()))?
             .settings;
+        let old = match &code {
+            Code::Replace { service, from, .. } => service.guest_version(&from.digest),
+            Code::Keep | Code::Add(_) => None,
+        };
+        let serving = old.as_ref().map_or(&guest, |old| &old.guest);
+        let configured =
+            guest.configured_after(serving, (name, settings), &ReadableSecrets::default());
         for schedule in next.schedules(name) {
-            schedules::check(&guest, settings.mode, schedule).map_err(DeployError::Unfit)?;
+            schedules::check(&configured, settings.mode, schedule).map_err(DeployError::Unfit)?;
         }
         let limits = Change {
             limits: settings.limits,
@@ -115,9 +122,7 @@ impl<'a> Checked<'a> {
             .check_settings(&guest, name, settings, &limits)
             .await?;
         // The old version serves with the new settings until the rollout ends.
-        if let Code::Replace { service, from, .. } = &code
-            && let Some(old) = service.guest_version(&from.digest)
-        {
+        if let Some(old) = old {
             manager
                 .check_settings(&old.guest, name, settings, &limits)
                 .await?;

@@ -112,6 +112,7 @@ pub(crate) fn write_frame(
         command,
     };
     let translated = (version.guest.renames())
+        .filter(|all| all.affects_call(&spec.name))
         .and_then(|all| all.arguments(&spec.name, &Vec::from_iter(request.words.args())));
     match translated {
         None => frames.command(head, request.words.args()),

@@ -20,7 +20,6 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use vnode_protocol::app::additions::Additions;
-use vnode_protocol::app::evolution::Evolution;
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_replica::entities::shared;
 use vnode_ring::rollout::guard::{Distance, Example, Findings};
@@ -137,8 +136,7 @@ impl Guard {
     /// id `rollout`.
     pub fn new(rollout: u64, old: &GuestVersion, new: &GuestVersion, expected: &Expected) -> Guard {
         let (mut roles, mut commands, mut writes) = (Vec::new(), Vec::new(), BTreeSet::new());
-        let [from, to] = [old, new].map(|one| (&**one.guest.descriptor(), one.guest.manifest()));
-        let additions = Evolution::of(from, to).additions;
+        let additions = new.guest.additions_to(&old.guest);
         let only_gains_arguments = |(old, new): (&CommandSpec, &CommandSpec)| {
             let arity = old.arity;
             additions.old_counts(&new.name).is_some()

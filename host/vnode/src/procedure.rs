@@ -136,8 +136,8 @@ impl Execution {
         // If the replay diverges from the log, this loop ends, and the next step finishes the
         // replay.
         while execution.course.is_replaying(log) {
-            let guest = (&*execution.version, &mut *instance);
-            if execution.course.run(log, guest, budget, true)?.is_some() {
+            let runner = (&*execution.version, &mut *instance);
+            if execution.course.run(log, runner, budget, true)?.is_some() {
                 return Err(GuestError::Contract(
                     "the procedure finished earlier in its replay than in its first run".into(),
                 ));
@@ -222,8 +222,8 @@ impl Execution {
         };
         let slice = Budget::new(REPLAY_SLICE);
         let progress = loop {
-            let guest = (&**version, &mut *instance);
-            let progress = self.course.run(log, guest, budget, self.is_quiet)?;
+            let runner = (&**version, &mut *instance);
+            let progress = self.course.run(log, runner, budget, self.is_quiet)?;
             if instance.has_refused_to_block() {
                 shared.instance = Some(instance);
                 let why = "the procedure made a blocking call, but has run for too long to be \
@@ -293,8 +293,8 @@ impl Execution {
         };
         let progress = loop {
             let begun = thread_cpu_time();
-            let guest = (&*self.version, &mut *instance);
-            let progress = self.course.run(log, guest, budget, self.is_quiet);
+            let runner = (&*self.version, &mut *instance);
+            let progress = self.course.run(log, runner, budget, self.is_quiet);
             let used = thread_cpu_time().saturating_sub(begun);
             self.slowest_round = self.slowest_round.max(used);
             self.is_heavy |= used >= LIGHT_ROUND;

@@ -1,7 +1,6 @@
 //! Removes a new version's [`Additions`] from the values inside a workflow's rows and tasks.
 
 use vnode_protocol::app::additions::Additions;
-use vnode_protocol::app::renames::Renames;
 use vnode_replica::tasks::Invocation;
 use vnode_ring::strong::{decode, encode};
 
@@ -18,7 +17,9 @@ pub fn prune_head(additions: &Additions, key: &[u8], new: &mut Vec<u8>, old: &[u
     };
     additions.prune_call((None, &head.name), &mut head.args, &old.args);
     if let (State::Finished { result, .. }, Some(old)) = (&mut head.state, old.value()) {
-        additions.prune_result(result, old, Renames::workflow_result);
+        additions.prune_result(result, old, |all, result| {
+            all.workflow_result(&head.name, result)
+        });
     }
     *new = encode(&head);
 }

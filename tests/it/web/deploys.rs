@@ -15,7 +15,7 @@ use crate::overload::problem;
 use crate::strong::in_memory;
 
 /// A project with a variant of a test guest. Its page has the variant's name.
-fn project(variant: &str, settings: &str) -> TempDir {
+pub(super) fn project(variant: &str, settings: &str) -> TempDir {
     let (folder, service) = (
         tempfile::tempdir().unwrap(),
         variant.split('-').next().unwrap(),

@@ -2,9 +2,10 @@
 
 use serde_json::{Value, json};
 use tests::site::Site;
-use tests::{Node, arg, eventually, guest};
+use tests::{Node, arg, eventually, guest, text};
 
-use super::{cluster_of, host};
+use super::deploys::project;
+use super::{assert_has, cluster_of, host};
 use crate::strong::in_memory;
 
 fn call(site: &Site, name: &str, args: Value) -> Value {
@@ -22,13 +23,9 @@ fn watered(count: u64, field: &str) -> Value {
     Value::from_iter((1..=count).map(|id| json!({"id": id, field: 100})))
 }
 
-/// The reply of `PLANTS` is public, so the rename needs `--force`. It needs no divergence.
 fn upgrade(node: &Node, terms: &str) {
     let new = guest("garden-other");
-    host(
-        node,
-        &format!("guest upgrade garden {} --force {terms}", arg(&new)),
-    );
+    host(node, &format!("guest upgrade garden {} {terms}", arg(&new)));
 }
 
 /// Starts a workflow, and sends it the first of its two events.
@@ -65,6 +62,8 @@ fn finish_work(node: &Node, bed: &str, [former, field]: [&str; 2]) {
         "sow",
         json!([format!("bed:{bed}"), {"id": 9, former: 100}]),
     );
+    let body = json!({former: 100}).to_string();
+    assert_eq!(site.send("POST /measure", &body).json(), 100);
     let all = eventually("the work to finish", || {
         Some(plants(&site, bed)).filter(|all| all.get(8).is_some())
     });
@@ -157,6 +156,33 @@ fn the_guard_finds_no_difference_while_procedures_call_the_other_version() {
         .all(is_compared)
         .then_some(())
     });
+}
+
+#[test]
+fn a_deploy_needs_force_for_public_replies_and_passes_every_wave_under_traffic() {
+    let cluster = cluster_of(3, "garden", &in_memory());
+    let (node, site) = (cluster.node(1), Site::of(cluster.node(2)));
+    let project = project("garden-other", "");
+    let deploy = |flags: &[&str]| node.cli(&[&["deploy", arg(&project.path())], flags].concat());
+    let refused = deploy(&[]);
+    assert!(!refused.status.success());
+    assert_has(&text(&refused), "its clients must read the new name");
+
+    let deployed = std::thread::scope(|scope| {
+        let deploying = scope.spawn(|| deploy(&["--force", "--soak=1s"]));
+        for bed in (0..).take_while(|_| !deploying.is_finished()) {
+            let bed = format!("{bed}");
+            assert_eq!(call(&site, "relay", json!([bed, 100])), 100);
+            let args = json!([bed, {"id": 0, "ml": 100}]);
+            call(&site, "season", args.clone());
+            call(&site, "donate", args);
+            let harvest = || call(&site, "harvest", json!([bed])).as_u64();
+            assert_eq!(eventually("the workflow to complete", harvest), 100);
+        }
+        deploying.join().unwrap()
+    });
+    assert!(deployed.status.success(), "{}", text(&deployed));
+    assert_eq!(plants(&site, "0"), watered(8, "amount"));
 }
 
 #[test]

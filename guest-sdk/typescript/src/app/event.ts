@@ -14,7 +14,18 @@ export interface WorkflowEvent<S extends Schema> {
   signal(id: string, payload: Input<S>): PendingCall<boolean>;
 }
 
+/** A program may also create events while it runs, and those must not accumulate. */
+const DECLARED_MAX = 1000;
+
+/** The type of each event's payload. It is undefined if the name has several types. */
+export const declaredEvents = new Map<string, Schema | undefined>();
+
 export function event<S extends Schema>(name: string, payload: S): WorkflowEvent<S> {
+  if (!declaredEvents.has(name)) {
+    if (declaredEvents.size < DECLARED_MAX) declaredEvents.set(name, payload);
+  } else if (declaredEvents.get(name) !== payload) {
+    declaredEvents.set(name, undefined);
+  }
   return {
     name,
     payload,

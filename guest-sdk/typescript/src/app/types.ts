@@ -2,6 +2,7 @@
 
 import { lastDeclared } from '../table/listing.ts';
 import { compile } from './compile.ts';
+import { declaredEvents } from './event.ts';
 import { hasNativeTypes } from './native.ts';
 import type { Queue } from './queue.ts';
 import { jsonSchemaOf, type JsonSchema, type Schema } from './schema.ts';
@@ -92,18 +93,29 @@ function describeTables(): Description['signatures'] {
     name: `table:${name}`,
     parameters: [...indexes, ...shared].map((index) => [index.name, '{}']),
     reply: JSON.stringify({
-      ...describeRecord(schema),
+      ...describeStored(schema),
       ...(Object.keys(renamed).length > 0 && { 'x-renamed': renamed }),
     }),
   }));
 }
 
-function describeRecord(schema: Schema): JsonSchema {
+/** Describes the results and events of workflows, which only a rollout needs to know. */
+function describeWorkflowValues(workflows: Typed[]): Description['signatures'] {
+  const values = [
+    ...workflows.map(({ signature }) => [`result:${signature.name}`, signature.returns] as const),
+    ...[...declaredEvents].map(([name, payload]) => [`event:${name}`, payload] as const),
+  ];
+  return values.flatMap(([name, schema]) =>
+    schema ? [{ name, parameters: [], reply: JSON.stringify(describeStored(schema)) }] : [],
+  );
+}
+
+function describeStored(schema: Schema): JsonSchema {
   try {
     prepare(schema);
     return jsonSchemaOf(schema);
   } catch {
-    // A record only has to be stored as JSON, even if JSON Schema cannot describe it.
+    // The value only has to be stored as JSON, even if JSON Schema cannot describe it.
     return {};
   }
 }
@@ -151,6 +163,6 @@ export function describeTypes(
   for (const { procedure, limits } of queues) {
     signatures.push({ name: `queue:${procedure.signature.name}`, parameters: [], reply: limits });
   }
-  signatures.push(...describeTables());
+  signatures.push(...describeTables(), ...describeWorkflowValues(workflows));
   return { signatures, definitions: [...definitions.all].sort() };
 }

@@ -45,6 +45,14 @@ impl Additions {
             && self.renames.is_none()
     }
 
+    /// Sets the name by which the guest calls its own service, if that is not the guest's name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_service(self, name: &str) -> Additions {
+        let service = name.to_owned();
+        Additions { service, ..self }
+    }
+
     /// Translates the new version's values for the old one, if a field in them is renamed.
     #[doc(hidden)]
     pub fn renames(&self) -> Option<&Renames> {
@@ -217,7 +225,8 @@ impl Additions {
                     counterpart.is_some() || !name.is_some_and(|name| self.may_be_new(name))
                 });
                 // An SDK may sort the fields by name, so a renamed one can change its place.
-                if self.renames.is_some() {
+                let is_renamed = |name| self.renames().is_some_and(|all| all.is_renamed(name));
+                if old.keys().flatten().copied().any(is_renamed) {
                     new.sort_by_key(|(key, _)| old.get(&key.as_str()).map(|(place, _)| *place));
                 }
             }

@@ -20,20 +20,14 @@ pub struct Arguments<'a> {
 }
 
 impl<'a> Arguments<'a> {
-    /// A checker for the guest with this manifest.
-    pub fn of(manifest: &'a Manifest) -> Arguments<'a> {
+    /// A checker for the guest with this manifest. Like that guest, it also accepts the `names`
+    /// that other versions have for renamed fields.
+    pub fn of(manifest: &'a Manifest, names: &FieldNames) -> Arguments<'a> {
         Arguments {
             manifest,
-            renames: Renames::of(manifest, &FieldNames::default()),
+            renames: Renames::of(manifest, names),
             patterns: Patterns::default(),
         }
-    }
-
-    /// Also accepts the names that other versions have for renamed fields, as the guest would.
-    #[must_use]
-    pub fn with_names(self, names: &FieldNames) -> Arguments<'a> {
-        let renames = Renames::of(self.manifest, names);
-        Arguments { renames, ..self }
     }
 
     /// Checks the first arguments of a command, procedure or workflow. The descriptor says how many
@@ -219,7 +213,7 @@ mod tests {
         ];
         for (schema, good, bad, why) in table {
             let manifest = manifest(schema);
-            let mut arguments = Arguments::of(&manifest);
+            let mut arguments = Arguments::of(&manifest, &FieldNames::default());
             assert_eq!(arguments.check("RUN", &[good]), Ok(()), "{good}");
             assert_eq!(
                 arguments.check("RUN", &[bad]),
@@ -242,7 +236,7 @@ mod tests {
             json!(true),
         ] {
             assert_eq!(
-                Arguments::of(&manifest(schema)).check("RUN", &["x"]),
+                Arguments::of(&manifest(schema), &FieldNames::default()).check("RUN", &["x"]),
                 Ok(())
             );
         }

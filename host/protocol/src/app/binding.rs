@@ -53,11 +53,8 @@ enum Form {
 
 /// Follows a reference to a definition of the parameter's `schema`, or of the guest.
 fn resolve<'a>(one: &'a Value, schema: &'a Value, manifest: &'a Manifest) -> &'a Value {
-    let name = one["$ref"].as_str().and_then(|one| one.rsplit('/').next());
-    let named = name.and_then(|name| {
-        let own = schema.get("$defs").and_then(|all| all.get(name));
-        own.or_else(|| manifest.definitions.get(name))
-    });
+    let reference = one["$ref"].as_str();
+    let named = reference.and_then(|to| super::schema::resolve(to, schema, &manifest.definitions));
     named.unwrap_or(one)
 }
 

@@ -11,6 +11,7 @@ use serde_json::Value;
 use self::types::{ANY, Callers, Comparer, Flow};
 use super::additions::Additions;
 use super::binding::Binding;
+use super::host_commands::{EVENT_PREFIX, RESULT_PREFIX};
 use super::renames::{FieldNames, Renames};
 use super::{Manifest, Route, Signature, Visibility};
 use crate::descriptor::changes::admits;
@@ -53,6 +54,7 @@ impl Evolution {
                 compare_calls(&mut comparer, manifests, [before, spec]);
             }
         }
+        compare_events(&mut comparer, manifests);
         compare_routes(&mut comparer, manifests);
         if !comparer.renamed.is_empty() {
             let names = FieldNames::default().with(new.1);
@@ -171,6 +173,29 @@ fn compare_calls<'a>(
     }
     let replies = [before.map_or(&ANY, |one| &one.reply), &after.reply];
     comparer.compare(Flow::Reply, "reply", replies);
+    if let Some(results) = declared_by_both(manifests, &format!("{RESULT_PREFIX}{name}")) {
+        comparer.compare(Flow::Reply, "result", results);
+    }
+}
+
+/// A workflow stores each event that it receives, and the new version reads it again in a replay.
+fn compare_events<'a>(comparer: &mut Comparer<'a>, manifests: [&'a Manifest; 2]) {
+    let [_, new] = manifests;
+    comparer.callers = Callers::Clients;
+    for name in new.signatures.keys() {
+        if let Some(event) = name.strip_prefix(EVENT_PREFIX)
+            && let Some(payloads) = declared_by_both(manifests, name)
+        {
+            comparer.subject = format!("event {event}");
+            comparer.compare(Flow::Input, "payload", payloads);
+        }
+    }
+}
+
+/// The old and the new type of an event or of a workflow's result.
+fn declared_by_both<'a>(manifests: [&'a Manifest; 2], name: &str) -> Option<[&'a Value; 2]> {
+    let [old, new] = manifests.map(|one| one.signatures.get(name));
+    Some([&old?.reply, &new?.reply])
 }
 
 /// Arguments are positional, except in a route that is bound to the command. The arity tells

@@ -20,7 +20,7 @@ pub use self::history::FieldNames;
 use self::types::{Source, Type};
 use self::values::{OwnNames, members_of};
 use super::atomic::{self, ATOMIC};
-use super::host_commands::{ITEM_START, PUSH_SUFFIX, SIGNAL};
+use super::host_commands::{EVENT_PREFIX, ITEM_START, PUSH_SUFFIX, RESULT_PREFIX, SIGNAL};
 use super::{Manifest, Signature};
 use crate::resp::Protocol;
 use crate::resp::value::Value;
@@ -30,11 +30,11 @@ use crate::resp::wire::ReplyLimits;
 #[derive(Debug)]
 pub struct Renames {
     names: OwnNames,
-    /// The guest's signatures that may have such a field.
+    /// The guest's signatures that may have such a field, and those of all events and results.
     signatures: BTreeMap<String, Signature>,
     definitions: BTreeMap<String, Schema>,
-    /// The records with such a field. They guide the translation of the events and the results of
-    /// workflows, whose types a guest does not declare.
+    /// The records with such a field. They guide the translation of an event or a workflow's result
+    /// whose type the guest does not declare.
     records: Schema,
 }
 
@@ -46,11 +46,11 @@ pub enum Callee {
     /// The parts of a transaction, whose reply is an array of theirs.
     Several(Vec<Callee>),
     /// The status of a queue's item, which is JSON with this procedure's reply as its `result`.
-    Status(String),
+    QueueStatus(String),
     /// The status of a workflow, which has its result.
-    Workflow,
-    /// The event of a workflow, whose payload is a bulk string.
-    Event,
+    WorkflowStatus,
+    /// The event of this name, whose payload is a bulk string.
+    Event(String),
 }
 
 impl Renames {
@@ -63,9 +63,12 @@ impl Renames {
             (parameters.chain([&signature.reply]))
                 .any(|schema| types::has_field(schema, &manifest.definitions, &renamed))
         };
-        let affected = manifest.signatures.iter();
-        let affected = affected.filter(|(_, signature)| is_affected(signature));
-        let signatures = BTreeMap::from_iter(affected.map(|(n, s)| (n.clone(), s.clone())));
+        // An unaffected event or result is kept too, so that its type is not guessed.
+        let is_guessable =
+            |name: &str| name.starts_with(EVENT_PREFIX) || name.starts_with(RESULT_PREFIX);
+        let kept = manifest.signatures.iter();
+        let kept = kept.filter(|(name, signature)| is_guessable(name) || is_affected(signature));
+        let signatures = BTreeMap::from_iter(kept.map(|(n, s)| (n.clone(), s.clone())));
         let records = types::records(manifest, &renamed);
         (!signatures.is_empty() || manifest.has_workflows()).then(|| Renames {
             records,
@@ -73,6 +76,16 @@ impl Renames {
             signatures,
             definitions: manifest.definitions.clone(),
         })
+    }
+
+    /// Whether a renamed field may occur in the arguments or the reply of a call.
+    pub fn affects_call(&self, call: &str) -> bool {
+        self.signature(call).is_some()
+    }
+
+    /// Whether this is the guest's name for a renamed field.
+    pub(super) fn is_renamed(&self, field: &str) -> bool {
+        self.names.is_renamed(field)
     }
 
     /// Translates the arguments of a command, a procedure or a workflow.
@@ -120,11 +133,12 @@ impl Renames {
                 });
             Some(commands.collect())
         } else if command == SIGNAL {
-            let (payload, head) = args.split_last()?;
-            let payload = self
-                .names
-                .json(&self.compared()?, str::from_utf8(payload).ok()?)?;
-            Some([head, &[payload.into_bytes()]].concat())
+            let [id, event, payload] = args else {
+                return None;
+            };
+            let name = str::from_utf8(event).ok()?;
+            let payload = self.event(name, payload, Source::GuessedForComparison)?;
+            Some(vec![id.clone(), event.clone(), payload])
         } else if let Some(procedure) = command.strip_suffix(PUSH_SUFFIX) {
             let (head, item) = args.split_at_checked(ITEM_START)?;
             Some([head, &self.arguments(procedure, item)?].concat())
@@ -134,17 +148,33 @@ impl Renames {
     }
 
     /// Translates the result of a workflow, so that a guard can compare it with this version's.
-    pub fn workflow_result(&self, result: &[u8]) -> Option<Vec<u8>> {
-        let guessed = self.compared()?;
-        self.edit(result, |value| self.names.value(&guessed, value))
+    pub fn workflow_result(&self, workflow: &str, result: &[u8]) -> Option<Vec<u8>> {
+        let guess = Source::GuessedForComparison;
+        let expected = self.declared_or_guessed([RESULT_PREFIX, workflow], guess)?;
+        self.edit(result, |value| self.names.value(&expected, value))
     }
 
-    fn compared(&self) -> Option<Type<'_>> {
-        Type::guessed(
-            &self.records,
-            &self.definitions,
-            Source::GuessedForComparison,
-        )
+    fn event(&self, name: &str, payload: &[u8], guess: Source) -> Option<Vec<u8>> {
+        let expected = self.declared_or_guessed([EVENT_PREFIX, name], guess)?;
+        let json = self.names.json(&expected, str::from_utf8(payload).ok()?)?;
+        Some(json.into_bytes())
+    }
+
+    /// Translates the result in the members of a workflow's status. Returns whether it has changed.
+    fn workflow_status(&self, members: &mut [(Value, Value)]) -> Option<bool> {
+        let position = |name| (members.iter()).position(|(key, _)| key.as_str() == Some(name));
+        let (workflow, result) = (position("workflow")?, position("result")?);
+        let workflow = members.get(workflow)?.1.as_str()?;
+        let expected = self.declared_or_guessed([RESULT_PREFIX, workflow], Source::Guessed)?;
+        Some(self.names.value(&expected, &mut members.get_mut(result)?.1))
+    }
+
+    /// The type of an event or a result, given the prefix and the rest of its signature's name.
+    fn declared_or_guessed(&self, name: [&str; 2], guess: Source) -> Option<Type<'_>> {
+        match self.signatures.get(&name.concat()) {
+            Some(declared) => Type::of(&declared.reply, &self.definitions),
+            None => Type::guessed(&self.records, &self.definitions, guess),
+        }
     }
 
     /// Applies `translate` to a RESP3 value. That returns whether it has changed anything.
@@ -160,31 +190,27 @@ impl Renames {
 
     fn affects(&self, callee: &Callee) -> bool {
         match callee {
-            Callee::One(name) | Callee::Status(name) => self.signature(name).is_some(),
+            Callee::One(name) | Callee::QueueStatus(name) => self.affects_call(name),
             Callee::Several(parts) => parts.iter().any(|part| self.affects(part)),
-            Callee::Workflow | Callee::Event => true,
+            Callee::WorkflowStatus | Callee::Event(_) => true,
         }
     }
 
     /// Returns whether it has changed the reply.
     fn reply_value(&self, callee: &Callee, reply: &mut Value) -> bool {
         let type_of = |name| Type::of(&self.signature(name)?.reply, &self.definitions);
-        let guessed = || Type::guessed(&self.records, &self.definitions, Source::Guessed);
         match (callee, reply) {
-            (Callee::Workflow, status) => {
-                guessed().is_some_and(|one| self.names.value(&one, status))
+            (Callee::WorkflowStatus, Value::Map(members)) => {
+                self.workflow_status(members).unwrap_or(false)
             }
-            (Callee::Event, Value::Bulk(payload)) => {
-                let json = guessed().zip(str::from_utf8(payload).ok());
-                let translated = json.and_then(|(guessed, json)| self.names.json(&guessed, json));
-                translated
-                    .map(|json| *payload = json.into_bytes())
-                    .is_some()
+            (Callee::Event(name), Value::Bulk(payload)) => {
+                let translated = self.event(name, payload, Source::Guessed);
+                translated.map(|json| *payload = json).is_some()
             }
             (Callee::One(name), reply) => {
                 type_of(name).is_some_and(|one| self.names.value(&one, reply))
             }
-            (Callee::Status(name), Value::Verbatim { text, .. }) => {
+            (Callee::QueueStatus(name), Value::Verbatim { text, .. }) => {
                 let result = members_of(text)
                     .into_iter()
                     .find(|(key, _)| *key == r#""result""#);
@@ -204,9 +230,9 @@ impl Renames {
 
     fn signature(&self, name: &str) -> Option<&Signature> {
         // A guest may spell the command that it calls in lower case.
-        let in_any_case =
-            || (self.signatures.iter()).find(|(one, _)| one.eq_ignore_ascii_case(name));
-        (self.signatures.get(name)).or_else(|| Some(in_any_case()?.1))
+        let has_lower_case = || name.contains(|letter: char| letter.is_ascii_lowercase());
+        let in_upper_case = || self.signatures.get(&name.to_ascii_uppercase());
+        (self.signatures.get(name)).or_else(|| has_lower_case().then(in_upper_case)?)
     }
 
     fn document(&self, schema: &Schema, bytes: &[u8]) -> Option<String> {

@@ -14,6 +14,7 @@ use vnode::service::Service;
 use vnode_access::app::derive;
 use vnode_cluster::worker::{self, Next, Round, Stop, Worker};
 use vnode_protocol::app::arguments::Arguments;
+use vnode_protocol::app::renames::FieldNames;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_replica::entities::EntityRequest;
 use vnode_replica::entities::jobs::TAG;
@@ -76,7 +77,7 @@ pub fn check(guest: &Guest, mode: Mode, schedule: &Schedule) -> Result<(), Strin
             .chain(schedule.args.iter().map(String::as_bytes)),
     );
     let Schedule { name, command, .. } = schedule;
-    Arguments::of(guest.manifest())
+    Arguments::of(guest.manifest(), &FieldNames::read(guest.config()))
         .check(command, &args)
         .map_err(|why| {
             let advice = "correct its `args` in vnode.toml";

@@ -42,12 +42,8 @@ pub async fn refused(
     new: &Manifest,
 ) -> Findings {
     let names = Vec::from_iter(descriptor.commands.iter().map(|one| one.name.as_str()));
-    let mut review = Review::new(
-        &names,
-        old,
-        new,
-        FieldNames::read(&service.settings().config),
-    );
+    let fields = FieldNames::of_rollout(&service.settings().config, [old, new]);
+    let mut review = Review::new(&names, old, new, &fields);
     if review.changed.is_empty() {
         return Findings::default();
     }
@@ -82,13 +78,13 @@ impl<'a> Review<'a> {
         names: &[&'a str],
         old: &'a Manifest,
         new: &'a Manifest,
-        fields: FieldNames,
+        fields: &FieldNames,
     ) -> Review<'a> {
-        let (names, fields) = (names.iter().copied(), fields.with(old));
+        let names = names.iter().copied();
         Review {
             changed: names.filter(|name| may_differ(old, new, name)).collect(),
-            old: Arguments::of(old).with_names(&fields),
-            new: Arguments::of(new).with_names(&fields),
+            old: Arguments::of(old, fields),
+            new: Arguments::of(new, fields),
             refusals: BTreeMap::new(),
         }
     }
@@ -347,12 +343,12 @@ mod tests {
     fn a_task_is_named_if_only_the_new_version_refuses_it() {
         let (old, new) = (with_maximum(100), with_maximum(10));
         assert!(
-            Review::new(&["PAY"], &old, &old, FieldNames::default())
+            Review::new(&["PAY"], &old, &old, &FieldNames::default())
                 .changed
                 .is_empty()
         );
         let findings = |actions: &[Action], is_target: bool| {
-            let mut review = Review::new(&["PAY"], &old, &new, FieldNames::default());
+            let mut review = Review::new(&["PAY"], &old, &new, &FieldNames::default());
             for action in actions {
                 review.judge_task(("shop", 0), action, |_| is_target);
             }

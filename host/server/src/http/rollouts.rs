@@ -15,6 +15,7 @@ use vnode::guest_version::GuestVersion;
 use vnode::service::Service;
 use vnode_api::rollout::{self as api, ControlQuery, RolloutAction, RolloutQuery};
 use vnode_protocol::app::evolution::Evolution;
+use vnode_protocol::app::host_commands::EVENT_PREFIX;
 use vnode_protocol::app::renames::FieldNames;
 use vnode_protocol::descriptor::Descriptor;
 use vnode_protocol::descriptor::changes::Changes;
@@ -42,8 +43,8 @@ use crate::shared::Shared;
 
 /// Default percentage of the ring that switches to the new version first.
 const CANARY_PERCENT: u8 = 5;
-const RENAME_IN_WORKFLOWS: &str = "in the events and results of workflows, a renamed field is \
-    translated only in an object that has all required fields of its record";
+const RENAME_IN_EVENTS: &str = "in a workflow's event whose type is not declared, as in Python and \
+    Rust, a renamed field is translated only in an object with all required fields of its record";
 const RENAME_PINS: &str = "the rename is recorded in the service's settings, which then no longer \
     follow the nodes' flags; change them with `host service set`";
 const ABOUT_ADDITIONS: &str = "clients can use the additions once the rollout's last wave has \
@@ -177,9 +178,10 @@ pub(super) async fn review(
     if let Some(entry) = view.map().services().get(service.name())
         && FieldNames::update(&entry.settings.config, [old.1, new.1]).is_some()
     {
+        let declares_events = (new.1.signatures.keys()).any(|name| name.starts_with(EVENT_PREFIX));
         let warnings = [
             (!entry.pinned, RENAME_PINS),
-            (old.1.has_workflows(), RENAME_IN_WORKFLOWS),
+            (old.1.has_workflows() && !declares_events, RENAME_IN_EVENTS),
         ];
         let warnings = warnings.into_iter().filter(|(applies, _)| *applies);
         plan.warnings.extend(warnings.map(|(_, text)| text.into()));

@@ -16,7 +16,6 @@ use vnode::service::Service;
 use vnode_api::workflows::{
     ForceQuery, STATES, WorkflowDetails, WorkflowEvent, Workflows, WorkflowsQuery,
 };
-use vnode_protocol::app::renames::FieldNames;
 use vnode_protocol::resp::value::Value;
 use vnode_ring::Rollout;
 use vnode_runtime::secrets;
@@ -189,13 +188,7 @@ pub(super) async fn divergences(
         return Vec::new();
     };
     let secrets = secrets::readable(&runtime.access.keyring, view.map(), service.name());
-    // The rollout has not recorded the serving version's names for renamed fields yet.
-    let mut settings = entry.settings.clone();
-    let names = FieldNames::update(&settings.config, [serving.manifest(), guest.manifest()]);
-    settings
-        .config
-        .extend(names.map(|names| (FieldNames::KEY.into(), names)));
-    let guest = guest.configured_with(service.name(), &settings, &secrets);
+    let guest = guest.configured_after(serving, (service.name(), &entry.settings), &secrets);
     let guest = guest.with_stand_ins();
     let describe = |Divergence { head, fault }| {
         let (name, id) = (&head.name, String::from_utf8_lossy(head.id()));

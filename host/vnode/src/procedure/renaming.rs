@@ -136,3 +136,44 @@ fn request_of(renames: &Renames, route: &str, request: &HttpRequest) -> Option<H
     }
     translated
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use vnode_protocol::app::renames::FieldNames;
+    use vnode_protocol::app::{Manifest, Signature, Table};
+
+    use super::*;
+
+    #[test]
+    fn a_request_gets_the_names_of_its_reader_in_its_body_and_its_state() {
+        let record = json!({"properties": {"amount": {}}, "x-renamed": {"amount": "ml"}});
+        let signature = Signature {
+            parameters: vec![("body".into(), record.clone())],
+            reply: record.clone(),
+        };
+        let indexes = Vec::new();
+        let manifest = Manifest {
+            signatures: [("WEB.SOW".into(), signature)].into(),
+            tables: [("plants".into(), Table { record, indexes })].into(),
+            ..Manifest::default()
+        };
+        let renames = Renames::of(&manifest, &FieldNames::default()).unwrap();
+        let request = |json: &str| HttpRequest {
+            method: "POST".into(),
+            path: "/".into(),
+            params: vec![
+                ("bed".into(), r#"{"ml":2}"#.into()),
+                (SOCKET_STATE.into(), json.into()),
+            ],
+            query: String::new(),
+            headers: vec![("content-length".into(), json.len().to_string())],
+            body: json.into(),
+            client: String::new(),
+        };
+        let (sent, expected) = (request(r#"{"ml":1}"#), request(r#"{"amount":1}"#));
+        let read = request_of(&renames, "WEB.SOW", &sent).unwrap();
+        assert_eq!(format!("{read:?}"), format!("{expected:?}"));
+        assert!(request_of(&renames, "WEB.SOW", &expected).is_none());
+    }
+}

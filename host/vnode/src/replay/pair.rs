@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use vnode_protocol::app::additions::Additions;
-use vnode_protocol::app::evolution::Evolution;
 use vnode_protocol::app::renames::Callee;
 use vnode_replica::entities::shared;
 use vnode_replica::history::{Call, Source};
@@ -38,8 +37,7 @@ pub enum Compared {
 impl Pair {
     /// Pairs two versions that can read each other's values.
     pub fn new(old: Arc<Guest>, new: Arc<Guest>) -> Pair {
-        let [from, to] = [&old, &new].map(|one| (&**one.descriptor(), one.manifest()));
-        let additions = Evolution::of(from, to).additions;
+        let additions = new.additions_to(&old);
         let sensitive = SensitiveCommands::of([&old, &new]);
         Pair {
             old,

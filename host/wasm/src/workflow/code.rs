@@ -51,7 +51,7 @@ impl Callees {
                 wit::Action::Call(call) => {
                     guest.callee(call.service.as_deref(), &call.command, &call.args)
                 }
-                wit::Action::Event(_) => Some(Callee::Event),
+                wit::Action::Event(name) => Some(Callee::Event(name.clone())),
                 _ => None,
             };
             self.by_step

@@ -14,6 +14,14 @@ struct Plant {
     ml: u64,
 }
 
+/// A part of a plant, which only its declared type identifies as one.
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct Crop {
+    #[serde(default)]
+    #[cfg_attr(feature = "other", serde(rename = "amount"))]
+    ml: u64,
+}
+
 impl Record for Plant {
     const TABLE: &'static str = "plants";
     const RENAMED: &'static [(&'static str, &'static str)] =
@@ -104,7 +112,7 @@ procedures! {
     /// The amount in the result of a workflow
     #[procedure(anonymous)]
     async fn harvest(id: String) -> Result<Option<u64>> {
-        Ok(workflow::status::<Plant>(&id).await?.result.map(|plant| plant.ml))
+        Ok(workflow::status::<Crop>(&id).await?.result.map(|crop| crop.ml))
     }
 
     /// The amount in the result of an item
@@ -130,7 +138,7 @@ workflows! {
     /// Store a plant as number 4, and wait for the events `gift` and `go`. Then store the argument,
     /// the results of a step and a transaction, and the gift as numbers 5 to 8
     #[workflow(anonymous)]
-    async fn season(name: String, plant: Plant) -> Result<Plant> {
+    async fn season(name: String, plant: Plant) -> Result<Crop> {
         let (bed, ml) = (Bed(name), plant.ml);
         let put = |id, ml| bed.put(Plant { id, ml });
         let (in_transaction, _) = workflow::step("both", atomic((put(4, ml), put(4, ml)))).await?;
@@ -140,8 +148,13 @@ workflows! {
         for (id, ml) in [(5, ml), (6, alone.ml), (7, in_transaction.ml), (8, gift.ml)] {
             workflow::step("later", put(id, ml)).await?;
         }
-        Ok(gift)
+        Ok(Crop { ml: gift.ml })
     }
+}
+
+/// Returns the amount in the request's body.
+async fn measure(request: Request) -> Result<Response> {
+    Response::json(&request.json::<Crop>()?.ml)
 }
 
 app! {
@@ -151,5 +164,6 @@ app! {
         .indexes(indexes![Plant])
         .procedures(&[PROCEDURES])
         .queues(&[QUEUES])
-        .workflows(&[WORKFLOWS]);
+        .workflows(&[WORKFLOWS])
+        .routes(routes![POST "/measure" (Crop => u64) => measure for anyone]);
 }

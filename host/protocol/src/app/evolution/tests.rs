@@ -207,6 +207,49 @@ fn a_renamed_field_may_change_its_place_in_a_reply() {
 }
 
 #[test]
+fn the_order_of_a_map_without_a_renamed_field_is_compared() {
+    let old = with_record("to:integer", json!({}), Visibility::Public);
+    let new = with_record("at:integer", json!({"at": "to"}), Visibility::Public);
+    let ranking = |[a, b]: [&str; 2]| format!("%2\r\n+{a}\r\n:1\r\n+{b}\r\n:1\r\n").into_bytes();
+    let (before, mut reply) = (ranking(["ann", "bob"]), ranking(["bob", "ann"]));
+    evolve(&old, &new)
+        .additions
+        .prune_reply(&mut reply, &before);
+    assert_ne!(reply, before);
+}
+
+#[test]
+fn events_and_results_are_compared_if_both_versions_declare_them() {
+    for (name, new, expected) in [
+        (
+            "event:paid",
+            "a:number b?:string",
+            "field payload.b is added",
+        ),
+        (
+            "event:paid",
+            "a:number b:string",
+            "field payload.b is added!",
+        ),
+        (
+            "result:FILE",
+            "a:string",
+            "result.a changes from number to string!",
+        ),
+    ] {
+        let undeclared = call(1, &[], json!({}));
+        let [old, new] = ["a:number", new].map(|fields| {
+            let (mut declared, parameters) = (call(1, &[], json!({})), Vec::new());
+            let reply = object(fields);
+            (declared.1.signatures).insert(name.into(), Signature { parameters, reply });
+            declared
+        });
+        assert_eq!(plan(&old, &new), expected);
+        assert_eq!(plan(&undeclared, &new), "");
+    }
+}
+
+#[test]
 fn a_rename_that_the_host_cannot_translate_is_harmful() {
     let tagged = |mut object: Value, tag: &str| {
         object["properties"]["kind"] = json!({"enum": [tag]});
@@ -262,14 +305,14 @@ fn a_name_that_passes_to_another_field_is_harmful_in_a_call() {
         &with_record("a?:string b?:string", swapped, Visibility::Internal),
     );
     assert!(
-        plan.contains("field ticket.a is now another field!"),
+        plan.contains("field ticket.a may now be another field!"),
         "{plan}"
     );
 
     let version = |fields, renamed| with_record(fields, renamed, Visibility::Internal);
     let renamed = version("b?:string", json!({"b": "a"}));
     let reusing = version("a?:string b?:string", json!({"a": "a2", "b": "a"}));
-    assert!(self::plan(&renamed, &reusing).contains("field ticket.a is now another field!"));
+    assert!(self::plan(&renamed, &reusing).contains("field ticket.a may now be another field!"));
 }
 
 #[test]

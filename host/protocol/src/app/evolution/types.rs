@@ -207,10 +207,15 @@ impl<'a> Comparer<'a> {
                 Flow::Reply => None,
             };
             let lacking = lacking.filter(|_| is_required && !was_required);
+            // A type that is derived from the record cannot be told from an unrelated one, and a
+            // missed reuse would mix up two fields' values. So each type with the name counts.
             if flow != Flow::Record && fields[1].is_some() && self.reused.contains(name) {
                 let harm = "values that were sent or stored for the other field would end up in \
                             it; choose a name that the table has never used";
-                self.note(&format!("field {path} is now another field"), Some(harm));
+                self.note(
+                    &format!("field {path} may now be another field"),
+                    Some(harm),
+                );
             }
             if let Some(new_name) = renamed.get(name) {
                 let is_readable =

@@ -35,12 +35,16 @@ impl FieldNames {
         self
     }
 
+    /// The names that are known once a rollout between two versions has begun.
+    pub fn of_rollout(config: &BTreeMap<String, String>, [old, new]: [&Manifest; 2]) -> FieldNames {
+        FieldNames::read(config).with(old).with(new)
+    }
+
     /// The value of [`KEY`](Self::KEY) that a rollout between two versions needs, unless the
     /// configuration already has it.
-    pub fn update(config: &BTreeMap<String, String>, [old, new]: [&Manifest; 2]) -> Option<String> {
-        let known = FieldNames::read(config);
-        let all = known.clone().with(old).with(new);
-        (all != known).then(|| serde_json::json!(all.0).to_string())
+    pub fn update(config: &BTreeMap<String, String>, versions: [&Manifest; 2]) -> Option<String> {
+        let all = FieldNames::of_rollout(config, versions);
+        (all != FieldNames::read(config)).then(|| serde_json::json!(all.0).to_string())
     }
 
     pub(super) fn of_field(&self, table: &str, stored: &str) -> impl Iterator<Item = &str> {

@@ -164,9 +164,7 @@ fn a_record_may_be_a_union() {
 fn replies_are_translated_as_maps_and_as_json() {
     let renames = renames(json!({}));
     let reply = |callee: &Callee, value: Value| {
-        let mut bytes = Vec::new();
-        value.encode(Protocol::Resp3, &mut bytes);
-        let translated = renames.reply(callee, &bytes)?;
+        let translated = renames.reply(callee, &resp(&value))?;
         Some(Value::parse(&translated, &ReplyLimits::default()).unwrap())
     };
     let map = |name: &str| Value::Array(vec![Value::Map(vec![(Value::bulk(name), Value::Int(1))])]);
@@ -187,7 +185,7 @@ fn replies_are_translated_as_maps_and_as_json() {
         text: format!(r#"{{"subject":1,"result":{}}}"#, text(name)),
     };
     assert_eq!(
-        reply(&Callee::Status("PUT".into()), status("subject")),
+        reply(&Callee::QueueStatus("PUT".into()), status("subject")),
         Some(status("title"))
     );
 
@@ -203,33 +201,86 @@ fn replies_are_translated_as_maps_and_as_json() {
     );
 }
 
-#[test]
-fn a_record_in_an_event_or_a_result_is_recognised_and_keeps_its_key() {
+fn resp(value: &Value) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    value.encode(Protocol::Resp3, &mut bytes);
+    bytes
+}
+
+/// The keys that a guest reads in the event `gift`, and in the result of the workflow `SEASON`,
+/// which must be the same.
+fn keys_read(manifest: &Manifest, sent: &[&str]) -> Vec<String> {
+    let renames = Renames::of(manifest, &FieldNames::default()).unwrap();
+    let read = |callee, value: Value| match renames.reply(&callee, &resp(&value)) {
+        Some(bytes) => Value::parse(&bytes, &ReplyLimits::default()).unwrap(),
+        None => value,
+    };
+    let json = Schema::from_iter(sent.iter().map(|key| (*key, 1)));
+    let event = read(Callee::Event("gift".into()), Value::bulk(json.to_string()));
+    let event: BTreeMap<String, u8> = serde_json::from_str(event.as_str().unwrap()).unwrap();
+
+    let result = sent.iter().map(|key| (Value::bulk(*key), Value::Int(1)));
+    let status = Value::Map(vec![
+        (Value::bulk("workflow"), Value::bulk("SEASON")),
+        (Value::bulk("result"), Value::Map(result.collect())),
+    ]);
+    let Value::Map(status) = read(Callee::WorkflowStatus, status) else {
+        panic!("the status is no map");
+    };
+    let Value::Map(result) = &status[1].1 else {
+        panic!("the result is no map");
+    };
+    let mut keys = Vec::from_iter(
+        result
+            .iter()
+            .map(|(key, _)| key.as_str().unwrap().to_owned()),
+    );
+    keys.sort();
+    assert!(event.keys().eq(&keys), "{event:?} {keys:?}");
+    keys
+}
+
+/// A version whose record requires `id` and `title`.
+fn with_required_fields() -> Manifest {
     let mut manifest = version("title", json!({}));
     manifest.tables.get_mut("tickets").unwrap().record["required"] = json!(["id", "title"]);
-    let renames = Renames::of(&manifest, &FieldNames::default()).unwrap();
-    let resp = |value: Value| {
-        let mut bytes = Vec::new();
-        value.encode(Protocol::Resp3, &mut bytes);
-        bytes
-    };
-    let event = |json: &str| renames.reply(&Callee::Event, &resp(Value::bulk(json)));
-    let received = r#"{"all":[{"id":1,"title":[2],"subject":[2]}]}"#;
-    let sent = r#"{"all":[{"id":1,"subject":[2]}]}"#;
-    assert_eq!(event(sent), Some(resp(Value::bulk(received))));
-    assert_eq!(event(r#"{"to":"ada","subject":"a"}"#), None);
+    manifest
+}
 
-    let map = |names: &[&str]| {
-        let members = names.iter().map(|name| (Value::bulk(*name), Value::Int(1)));
-        resp(Value::Map(members.collect()))
+#[test]
+fn a_declared_event_or_result_is_translated_by_its_type() {
+    let mail = json!({"properties": {"id": {}, "subject": {}}});
+    for (reply, sent, read) in [
+        (ticket_type(), ["other", "subject"], ["other", "title"]),
+        (mail, ["id", "subject"], ["id", "subject"]),
+    ] {
+        let (mut manifest, parameters) = (with_required_fields(), Vec::new());
+        let signature = Signature { parameters, reply };
+        let declared = ["event:gift", "result:SEASON"].map(|name| (name.into(), signature.clone()));
+        manifest.signatures.extend(declared);
+        assert_eq!(keys_read(&manifest, &sent), read);
+    }
+}
+
+#[test]
+fn a_record_in_an_undeclared_event_or_result_is_recognised() {
+    let (mut manifest, record) = (with_required_fields(), ["id", "subject"]);
+    assert_eq!(keys_read(&manifest, &record), ["id", "subject", "title"]);
+    assert_eq!(keys_read(&manifest, &["subject", "to"]), ["subject", "to"]);
+
+    let renames = Renames::of(&manifest, &FieldNames::default()).unwrap();
+    let nested = |name: &str| {
+        let members = ["id", name].map(|key| (Value::bulk(key), Value::Int(1)));
+        resp(&Value::Array(vec![Value::Map(members.into())]))
     };
-    let result = map(&["id", "subject"]);
-    let read = renames.reply(&Callee::Workflow, &result);
-    assert_eq!(read, Some(map(&["id", "subject", "title"])));
-    assert_eq!(
-        renames.workflow_result(&result),
-        Some(map(&["id", "title"]))
-    );
+    let compared = renames.workflow_result("SEASON", &nested("subject"));
+    assert_eq!(compared, Some(nested("title")));
+
+    for keeps_unknown in [false, true] {
+        let table = manifest.tables.get_mut("tickets").unwrap();
+        table.record["additionalProperties"] = keeps_unknown.into();
+        assert_eq!(keys_read(&manifest, &record), ["id", "title"]);
+    }
 }
 
 #[test]

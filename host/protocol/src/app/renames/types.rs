@@ -32,7 +32,7 @@ pub(super) enum Source {
     /// A signature declares it.
     Declared,
     /// It is unknown, so any object in it that has the required fields of a table's record counts
-    /// as one. That may be wrong, so its key is kept, and the other name is added.
+    /// as one. That may be wrong, so its key is kept if possible, and the other name is added.
     Guessed,
     /// Like `Guessed`, but the key is replaced, because the value is only compared.
     GuessedForComparison,
@@ -63,9 +63,11 @@ impl<'a> Type<'a> {
         })
     }
 
-    /// Whether a renamed field must keep its key beside the new one.
+    /// Whether a renamed field must keep its key beside the new one. A record cannot have both if
+    /// it refuses unknown fields, or if it stores them.
     pub(super) fn keeps_keys(&self) -> bool {
-        self.source == Source::Guessed
+        let ignores_unknown = |one: &&Schema| one.get("additionalProperties").is_none();
+        self.source == Source::Guessed && self.variants.iter().all(ignores_unknown)
     }
 
     /// The type of an array's item.
@@ -106,9 +108,13 @@ impl<'a> Type<'a> {
         self.variants.iter().any(|one| field(one, name).is_some())
     }
 
-    /// Whether some variant [takes] a key as it is.
+    /// Whether some variant [takes] a key as it is. A guessed variant is a table's record, in which
+    /// another name of a field is never an unknown field.
     pub(super) fn takes(&self, key: &str) -> bool {
-        self.variants.iter().any(|one| takes(one, key))
+        match self.source {
+            Source::Declared => self.variants.iter().any(|one| takes(one, key)),
+            Source::Guessed | Source::GuessedForComparison => self.declares(key),
+        }
     }
 
     fn part(&self, of_variant: impl Fn(&&'a Schema) -> Option<&'a Schema>) -> Option<Type<'a>> {

@@ -37,6 +37,10 @@ impl OwnNames {
         self.0.values().flatten().map(String::as_str).collect()
     }
 
+    pub(super) fn is_renamed(&self, field: &str) -> bool {
+        self.0.values().any(|own| own.contains(field))
+    }
+
     /// Spares the parsing of nearly all values, which have this version's names.
     pub(super) fn may_occur_in(&self, bytes: &[u8]) -> bool {
         let text = String::from_utf8_lossy(bytes);
