@@ -157,6 +157,11 @@ def test_schemas_name_records_and_enums() -> None:
     }
 
 
+def test_a_schema_leaves_out_an_infinite_bound() -> None:
+    codec = codec_of(Annotated[float, Within(0, float("inf"))])
+    assert codec.schema(Definitions()) == {"type": "number", "minimum": 0}
+
+
 def test_two_types_of_one_name_get_two_definitions() -> None:
     known, other = Definitions(), Enum("Colour", {"BLUE": "blue"})
     schemas = [codec_of(one).schema(known) for one in (Colour, other)]

@@ -185,7 +185,9 @@ class Number(Codec):
         return f"type({variable}) is {kind} and {self._least!r} <= {variable} <= {self._most!r}"
 
     def schema(self, definitions: Definitions) -> Schema:
-        bounds = {name: one for name, one in vars(self._bounds).items() if one is not None}
+        # JSON has no infinity, and such a bound excludes nothing.
+        unbounded = (None, math.inf, -math.inf)
+        bounds = {name: one for name, one in vars(self._bounds).items() if one not in unbounded}
         return {"type": "integer" if self._is_int else "number", **bounds}
 
 

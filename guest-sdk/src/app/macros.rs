@@ -329,7 +329,12 @@ macro_rules! workflows {
                     }),
                 },
                 retention: [$($retention,)? ::std::time::Duration::from_secs(7 * 86_400)][0],
-                result: $crate::describe_types!(() -> <$result as values::Returns>::Value),
+                result: |generator| {
+                    #[allow(unused_imports, reason = "each type needs only one of the traits")]
+                    use $crate::app::types::{Known as _, Of, Unknown as _};
+                    let result = Of::returned_by(|($id, $($arg,)*)| body($id $(, $arg)*));
+                    (Vec::new(), (&&result).schema(generator))
+                },
             }
         }),+];
 

@@ -26,6 +26,11 @@ pub struct Of<T>(PhantomData<T>);
 impl<T> Of<T> {
     /// The marker value for `T`.
     pub const NEW: Of<T> = Of(PhantomData);
+
+    /// The marker value for a function's result, whose type may have no name, like `impl Trait`.
+    pub fn returned_by<A, E, F: Future<Output = Result<T, E>>>(_: impl Fn(A) -> F) -> Of<T> {
+        Of::NEW
+    }
 }
 
 /// Gives the schema of a type that implements `JsonSchema`; see [`Of`].
@@ -243,6 +248,30 @@ mod tests {
 
     async fn list(_: Request) -> crate::Result<Response> {
         Ok(Response::plain(""))
+    }
+
+    crate::workflows! {
+        const WORKFLOWS;
+
+        /// Return a number
+        #[workflow]
+        async fn count(id: String, more: usize) -> crate::Result<usize> {
+            Ok(id.len() + more)
+        }
+
+        /// Return a value whose type has no name
+        #[workflow]
+        async fn hide(id: String) -> crate::Result<impl serde::Serialize> {
+            Ok(id)
+        }
+    }
+
+    #[test]
+    fn the_result_of_a_workflow_is_described_if_it_has_a_schema() {
+        let described = describe(&const { App::new().workflows(&[WORKFLOWS]) }).signatures;
+        let reply = |name| &described.iter().find(|one| one.name == name).unwrap().reply;
+        assert!(reply("result:COUNT").contains("integer"));
+        assert_eq!(reply("result:HIDE"), "{}");
     }
 
     #[test]

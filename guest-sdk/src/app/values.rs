@@ -17,7 +17,7 @@ pub trait Returns {
     type Value;
 }
 
-impl<T, E> Returns for std::result::Result<T, E> {
+impl<T> Returns for Result<T> {
     type Value = T;
 }
 

@@ -184,7 +184,7 @@ impl Guard {
             offered: AtomicBool::new(false),
             done: AtomicBool::new(false),
             lists_tables: commands.iter().any(|one| one.name == shared::FILL),
-            old_tables: (from.1.tables.iter())
+            old_tables: (old.guest.manifest().tables.iter())
                 .map(|(name, table)| (name.clone(), table.indexes.clone()))
                 .collect(),
             seen: Mutex::new(Seen {

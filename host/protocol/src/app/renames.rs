@@ -21,6 +21,7 @@ use self::types::{Source, Type};
 use self::values::{OwnNames, members_of};
 use super::atomic::{self, ATOMIC};
 use super::host_commands::{EVENT_PREFIX, ITEM_START, PUSH_SUFFIX, RESULT_PREFIX, SIGNAL};
+use super::schema::is_any;
 use super::{Manifest, Signature};
 use crate::resp::Protocol;
 use crate::resp::value::Value;
@@ -171,7 +172,8 @@ impl Renames {
 
     /// The type of an event or a result, given the prefix and the rest of its signature's name.
     fn declared_or_guessed(&self, name: [&str; 2], guess: Source) -> Option<Type<'_>> {
-        match self.signatures.get(&name.concat()) {
+        let declared = self.signatures.get(&name.concat());
+        match declared.filter(|one| !is_any(&one.reply)) {
             Some(declared) => Type::of(&declared.reply, &self.definitions),
             None => Type::guessed(&self.records, &self.definitions, guess),
         }

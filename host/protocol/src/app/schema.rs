@@ -45,6 +45,12 @@ pub(super) fn stored_name<'a>(renamed: Option<&'a Value>, name: &'a str) -> &'a 
         .unwrap_or(name)
 }
 
+/// Whether a schema admits any value, which is how the SDKs describe a type that they do not know.
+pub(super) fn is_any(schema: &Value) -> bool {
+    let mut keywords = schema.as_object().into_iter().flat_map(|all| all.keys());
+    keywords.all(|keyword| ["$defs", "$schema"].contains(&&**keyword))
+}
+
 /// Whether a schema without references and unions admits some object.
 pub(super) fn may_be_object(schema: &Value) -> bool {
     let (kinds, literal) = (

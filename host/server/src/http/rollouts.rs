@@ -43,8 +43,9 @@ use crate::shared::Shared;
 
 /// Default percentage of the ring that switches to the new version first.
 const CANARY_PERCENT: u8 = 5;
-const RENAME_IN_EVENTS: &str = "in a workflow's event whose type is not declared, as in Python and \
-    Rust, a renamed field is translated only in an object with all required fields of its record";
+const RENAME_IN_WORKFLOWS: &str = "if a version does not declare the type of a workflow's event or \
+    result, a renamed field in it is translated only in an object that has all required fields of \
+    its record";
 const RENAME_PINS: &str = "the rename is recorded in the service's settings, which then no longer \
     follow the nodes' flags; change them with `host service set`";
 const ABOUT_ADDITIONS: &str = "clients can use the additions once the rollout's last wave has \
@@ -178,10 +179,17 @@ pub(super) async fn review(
     if let Some(entry) = view.map().services().get(service.name())
         && FieldNames::update(&entry.settings.config, [old.1, new.1]).is_some()
     {
-        let declares_events = (new.1.signatures.keys()).any(|name| name.starts_with(EVENT_PREFIX));
+        // Only the TypeScript SDK of 0.1.4 declares events, and it also declares results.
+        let declares_events = [old.1, new.1]
+            .map(|one| one.signatures.keys())
+            .into_iter()
+            .all(|mut names| names.any(|name| name.starts_with(EVENT_PREFIX)));
         let warnings = [
             (!entry.pinned, RENAME_PINS),
-            (old.1.has_workflows() && !declares_events, RENAME_IN_EVENTS),
+            (
+                old.1.has_workflows() && !declares_events,
+                RENAME_IN_WORKFLOWS,
+            ),
         ];
         let warnings = warnings.into_iter().filter(|(applies, _)| *applies);
         plan.warnings.extend(warnings.map(|(_, text)| text.into()));

@@ -250,6 +250,15 @@ fn events_and_results_are_compared_if_both_versions_declare_them() {
 }
 
 #[test]
+fn a_narrower_reply_is_harmful_if_a_workflow_may_have_stored_one() {
+    let [mut old, new] = ["a:number|null", "a:number"].map(|one| call(1, &[], object(one)));
+    let change = "reply.a changes from null | number to number";
+    assert_eq!(plan(&old, &new), change);
+    old.1.workflows.insert("SEASON".into(), 0);
+    assert_eq!(plan(&old, &new), format!("{change}!"));
+}
+
+#[test]
 fn a_rename_that_the_host_cannot_translate_is_harmful() {
     let tagged = |mut object: Value, tag: &str| {
         object["properties"]["kind"] = json!({"enum": [tag]});

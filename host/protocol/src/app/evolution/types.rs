@@ -110,6 +110,11 @@ impl<'a> Comparer<'a> {
         }
     }
 
+    /// Whether replies may be stored, in a workflow's steps or as its result.
+    fn has_workflows(&self) -> bool {
+        self.manifests.iter().any(|one| one.has_workflows())
+    }
+
     /// Compares the old and the new schema of the value that `path` names.
     pub(super) fn compare(&mut self, flow: Flow, path: &str, roots: [&'a Value; 2]) {
         let mut walk = Walk {
@@ -132,6 +137,9 @@ impl<'a> Comparer<'a> {
             let harm = match (walk.flow, covers(&new, old), covers(old, &new)) {
                 (Flow::Input, false, _) => Some("some calls that are valid now will be refused"),
                 (Flow::Reply, _, false) => Some("its callers do not expect that"),
+                (Flow::Reply, false, _) if self.has_workflows() => {
+                    Some("a workflow may have stored a value that the new type refuses")
+                }
                 (Flow::Record, false, _) => Some("stored records may become unreadable"),
                 (Flow::Record, _, false) => Some("a rollback could not read the new records"),
                 _ => None,
@@ -200,7 +208,7 @@ impl<'a> Comparer<'a> {
             let lacking = match flow {
                 Flow::Input => Some("calls without it will be refused; give it a default"),
                 Flow::Record => Some("records without it become unreadable; give it a default"),
-                Flow::Reply if self.manifests.iter().any(|one| one.has_workflows()) => Some(
+                Flow::Reply if self.has_workflows() => Some(
                     "a running workflow cannot replay a stored reply that lacks it; give it a \
                      default",
                 ),

@@ -251,8 +251,13 @@ fn with_required_fields() -> Manifest {
 fn a_declared_event_or_result_is_translated_by_its_type() {
     let mail = json!({"properties": {"id": {}, "subject": {}}});
     for (reply, sent, read) in [
-        (ticket_type(), ["other", "subject"], ["other", "title"]),
-        (mail, ["id", "subject"], ["id", "subject"]),
+        (ticket_type(), ["other", "subject"], &["other", "title"][..]),
+        (mail, ["id", "subject"], &["id", "subject"]),
+        (
+            json!({"$defs": {}}),
+            ["id", "subject"],
+            &["id", "subject", "title"],
+        ),
     ] {
         let (mut manifest, parameters) = (with_required_fields(), Vec::new());
         let signature = Signature { parameters, reply };
@@ -280,6 +285,8 @@ fn a_record_in_an_undeclared_event_or_result_is_recognised() {
         let table = manifest.tables.get_mut("tickets").unwrap();
         table.record["additionalProperties"] = keeps_unknown.into();
         assert_eq!(keys_read(&manifest, &record), ["id", "title"]);
+        let mail = keys_read(&manifest, &["body", "id", "subject"]);
+        assert_eq!(mail, ["body", "id", "subject", "title"]);
     }
 }
 

@@ -63,11 +63,12 @@ impl<'a> Type<'a> {
         })
     }
 
-    /// Whether a renamed field must keep its key beside the new one. A record cannot have both if
-    /// it refuses unknown fields, or if it stores them.
-    pub(super) fn keeps_keys(&self) -> bool {
+    /// Whether a renamed field must keep its key beside the new one. A record that refuses or
+    /// stores unknown fields cannot have both, so an object with no other fields loses the old key.
+    pub(super) fn keeps_keys(&self, has_only_its_fields: impl FnOnce() -> bool) -> bool {
         let ignores_unknown = |one: &&Schema| one.get("additionalProperties").is_none();
-        self.source == Source::Guessed && self.variants.iter().all(ignores_unknown)
+        self.source == Source::Guessed
+            && (self.variants.iter().all(ignores_unknown) || !has_only_its_fields())
     }
 
     /// The type of an array's item.

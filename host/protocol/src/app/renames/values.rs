@@ -95,11 +95,11 @@ impl OwnNames {
         let text = |json: &str| serde_json::from_str::<String>(json).ok();
         let keys = Vec::from_iter(members.iter().map(|(key, _)| text(key).unwrap_or_default()));
         let value_at = |position| text(members.get::<usize>(position)?.1);
-        let (object, own_names) = self.own_names_in(declared, &keys, value_at);
+        let (object, own_names, keeps_keys) = self.own_names_in(declared, &keys, value_at);
         for ((&(raw_key, value), key), own_name) in members.iter().zip(&keys).zip(own_names) {
             match own_name.map(serde_json::Value::from) {
                 // A copy is not translated further. That could double the size at each level.
-                Some(name) if object.keeps_keys() => {
+                Some(name) if keeps_keys => {
                     edits.push((raw_key, format!("{name}:{value},{raw_key}")));
                     continue;
                 }
@@ -140,12 +140,12 @@ impl OwnNames {
         let text = |value: &Value| value.as_str().map(String::from);
         let keys = Vec::from_iter(members.iter().map(|(key, _)| text(key).unwrap_or_default()));
         let value_at = |position| text(&members.get::<usize>(position)?.1);
-        let (object, own_names) = self.own_names_in(declared, &keys, value_at);
+        let (object, own_names, keeps_keys) = self.own_names_in(declared, &keys, value_at);
         let (mut has_changed, mut copies) = (false, Vec::new());
         for (((raw_key, value), key), own_name) in members.iter_mut().zip(&keys).zip(own_names) {
             has_changed |= own_name.is_some();
             match own_name.map(Value::bulk) {
-                Some(name) if object.keeps_keys() => {
+                Some(name) if keeps_keys => {
                     copies.push((name, value.clone()));
                     continue;
                 }
@@ -159,15 +159,16 @@ impl OwnNames {
         has_changed
     }
 
-    /// The type of an object, and the new name of each of its keys, if that gets one. The type must
-    /// declare that name and not the key, and the object must lack it. So no value that the guest
-    /// could read is replaced. `text_at` returns the member at a position, if that is a string.
+    /// The type of an object, the new name of each of its keys that gets one, and whether those
+    /// keys must stay as well. The type must declare that name and not the key, and the object must
+    /// lack it. So no value that the guest could read is replaced. `text_at` returns the member at
+    /// a position, if that is a string.
     fn own_names_in<'t>(
         &self,
         declared: &Type<'t>,
         keys: &[String],
         text_at: impl Fn(usize) -> Option<String>,
-    ) -> (Type<'t>, Vec<Option<&str>>) {
+    ) -> (Type<'t>, Vec<Option<&str>>, bool) {
         let is_name_of = |key: &String, field: &str| {
             key == field || self.0.get(key).is_some_and(|own| own.contains(field))
         };
@@ -183,8 +184,10 @@ impl OwnNames {
                 .find(|name| present.insert(name))
                 .map(String::as_str)
         };
-        let own_names = keys.iter().map(own_name).collect();
-        (object, own_names)
+        let own_names = Vec::from_iter(keys.iter().map(own_name));
+        let is_field = |(key, own): (&String, &Option<_>)| own.is_some() || object.declares(key);
+        let keeps_keys = object.keeps_keys(|| keys.iter().zip(&own_names).all(is_field));
+        (object, own_names, keeps_keys)
     }
 }
 
