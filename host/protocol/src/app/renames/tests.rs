@@ -243,7 +243,9 @@ fn keys_read(manifest: &Manifest, sent: &[&str]) -> Vec<String> {
 /// A version whose record requires `id` and `title`.
 fn with_required_fields() -> Manifest {
     let mut manifest = version("title", json!({}));
-    manifest.tables.get_mut("tickets").unwrap().record["required"] = json!(["id", "title"]);
+    let record = &mut manifest.tables.get_mut("tickets").unwrap().record;
+    record["properties"]["id"] = json!({});
+    record["required"] = json!(["id", "title"]);
     manifest
 }
 
