@@ -22,8 +22,8 @@ const Stock = entity.single('stock', {
 
 const Go = event('go', z.string());
 
-function version(run: () => Promise<unknown>) {
-  const flow = workflow('flow', { summary: '', returns: z.unknown(), retentionMs: 1e6, run });
+function version(run: () => Promise<unknown>, returns: z.ZodType = z.unknown()) {
+  const flow = workflow('flow', { summary: '', returns, retentionMs: 1e6, run });
   return { flow, guest: app({ name: 'test', entities: [Stock], workflows: [flow] }) };
 }
 
@@ -147,6 +147,16 @@ test('an unexpected exception leaves the workflow stuck until a fix continues it
   assert.equal(status().state, 'stuck');
   host.upgrade(version(() => step.event(Go)).guest);
   assert.deepEqual([status().state, status().result], ['completed', '{']);
+});
+
+test('a result that does not fit its type leaves the workflow stuck', () => {
+  const run = () => step.event(Go);
+  const { host, status, go } = start(run);
+  host.upgrade(version(run, z.string().max(1)).guest);
+  assert.throws(() => go('long'), /does not fit `returns`/);
+  assert.equal(status().state, 'stuck');
+  host.upgrade(version(run).guest);
+  assert.deepEqual([status().state, status().result], ['completed', 'long']);
 });
 
 test('a new version may add guarded steps, but not rename one', () => {

@@ -158,7 +158,11 @@ pub(super) fn settings_text(service: &Service) -> String {
     line("limits", limits.into_iter().flatten().collect());
     line("may call", service.allow_http.clone());
     for (key, value) in &service.config {
-        line("config", vec![format!("{key}={}", value.escape_debug())]);
+        // The output escapes all other control characters.
+        line(
+            "config",
+            vec![format!("{key}={}", value.replace('\n', "\\n"))],
+        );
     }
     let qualified = service.qualified_commands.iter();
     line(

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::limits::{BEGUN_MAX, NAME_BYTES_MAX};
-use crate::{Action, Call, Code, Entry, Fault, Kind, Log, Moment, Phase, Progress, State, Step};
+use crate::{
+    Action, Call, Code, Entry, Fault, Kind, Log, Moment, Phase, Progress, State, Step, error_text,
+};
 
 /// Checks that `code` can continue a workflow, however long its replay takes.
 pub fn check(mut log: Log, code: &mut impl Code) -> Result<(), Fault> {
@@ -124,6 +126,9 @@ impl<'a, C: Code> Replay<'a, C> {
             .find(|(_, one)| one.step.action == Action::Patch)
         else {
             let why = match (&self.cursor.result, new.next()) {
+                (Some(result), _) if let Some(error) = error_text(result) => {
+                    format!("the code fails before it, with {error:.300}")
+                }
                 (Some(_), _) => "the code finishes without it, although the workflow has already \
                                  begun that step"
                     .into(),

@@ -335,6 +335,14 @@ fn new_code_may_add_steps_ahead_but_must_reach_each_logged_one() {
 }
 
 #[test]
+fn a_divergence_names_the_error_with_which_the_code_fails() {
+    let mut run = Run::start("c:a catch e:go");
+    run.end("a", b"-INVALID no scale\r\n");
+    let why = "it diverges at step \"go\": the code fails before it, with INVALID no scale";
+    assert_eq!(run.divergence("c:a").as_deref(), Some(why));
+}
+
+#[test]
 fn a_patch_keeps_its_answer_and_can_be_dropped() {
     let mut old = Run::start("e:go e:end");
     old.code = script("p:v c:new e:go p:w c:newer e:end");

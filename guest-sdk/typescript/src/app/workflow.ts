@@ -78,7 +78,12 @@ export function workflow<P extends Params = NoParams, R extends Returns = undefi
     retentionMs: wholeNumber('retentionMs', declaration.retentionMs ?? WEEK_MS),
     async handle([id = '', ...words]) {
       const value = await declaration.run(toTextLossy(id), decodeArgs(signature, words));
-      return encodeReply(returns, value, false);
+      try {
+        return encodeReply(returns, value, false);
+      } catch (cause) {
+        // A `CommandError` would fail the workflow for good. This leaves it stuck until a fix.
+        throw new TypeError((cause as Error).message, { cause });
+      }
     },
     start: (id, ...[args]) => ask(signature.name, fromText(id), ...encodeArgs(signature, args)),
     cancel: (id) => ask('WORKFLOW.CANCEL', fromText(id)),

@@ -174,7 +174,7 @@ fn compare_calls<'a>(
     let replies = [before.map_or(&ANY, |one| &one.reply), &after.reply];
     comparer.compare(Flow::Reply, "reply", replies);
     if let Some(results) = declared_by_both(manifests, &format!("{RESULT_PREFIX}{name}")) {
-        comparer.compare(Flow::Reply, "result", results);
+        comparer.compare(Flow::Result, "result", results);
     }
 }
 

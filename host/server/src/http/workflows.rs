@@ -194,7 +194,8 @@ pub(super) async fn divergences(
         let (name, id) = (&head.name, String::from_utf8_lossy(head.id()));
         format!(
             "the new version cannot continue the workflow {name} {id:.80?}, because {fault} \
-             (guard new steps with `patched`, or it will be stuck)"
+             (it would be stuck; guard new steps with `patched`, and let the new types accept the \
+             values that it has stored)"
         )
     };
     match workflows::check(runtime, service, guest, NAMED_MAX).await {

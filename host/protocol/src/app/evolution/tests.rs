@@ -250,6 +250,29 @@ fn events_and_results_are_compared_if_both_versions_declare_them() {
 }
 
 #[test]
+fn a_stricter_bound_is_harmful_only_in_the_result_of_a_workflow() {
+    let version = |name: &str, keyword: &str, bound: &Value| {
+        let (mut declared, parameters) = (call(1, &[], json!({})), Vec::new());
+        let reply = json!({"type": "array", "items": {"type": "string", keyword: bound}});
+        (declared.1.signatures).insert(name.into(), Signature { parameters, reply });
+        declared
+    };
+    for (keyword, [wide, narrow], is_ordered) in [
+        ("maxLength", [json!(9), json!(5)], true),
+        ("minLength", [json!(1), json!(2)], true),
+        ("pattern", [json!("^a"), json!("^b")], false),
+    ] {
+        let plan =
+            |name, old, new| plan(&version(name, keyword, old), &version(name, keyword, new));
+        let harm = format!("result[] gets a stricter {keyword}!");
+        assert_eq!(plan("result:FILE", &wide, &narrow), harm);
+        assert_eq!(plan("result:FILE", &narrow, &wide).is_empty(), is_ordered);
+        assert_eq!(plan("result:FILE", &wide, &wide), "");
+        assert_eq!(plan("FILE", &wide, &narrow), "");
+    }
+}
+
+#[test]
 fn a_narrower_reply_is_harmful_if_a_workflow_may_have_stored_one() {
     let [mut old, new] = ["a:number|null", "a:number"].map(|one| call(1, &[], object(one)));
     let change = "reply.a changes from null | number to number";

@@ -1,5 +1,5 @@
-//! Compares two JSON Schemas by their types and fields. Bounds, patterns and formats are left to
-//! the guard.
+//! Compares two JSON Schemas by their types and fields. Bounds, patterns and formats matter only
+//! in a workflow's result. A deploy checks the other stored values themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ptr;
@@ -21,6 +21,8 @@ const STEPS_MAX: usize = 1 << 20;
 const CHANGES_MAX: usize = 1000;
 const TEXT_CHARS_MAX: usize = 200;
 
+const REFUSES_STORED: &str = "a workflow may have stored a value that the new type refuses";
+
 /// Who writes a value, and who reads it.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Flow {
@@ -28,6 +30,8 @@ pub(super) enum Flow {
     Input,
     /// The new version sends it to old callers.
     Reply,
+    /// Like a reply, but the new version also reads those that the old one has stored.
+    Result,
     /// Each version reads what the other has stored.
     Record,
 }
@@ -110,7 +114,7 @@ impl<'a> Comparer<'a> {
         }
     }
 
-    /// Whether replies may be stored, in a workflow's steps or as its result.
+    /// Whether replies may be stored in the steps of workflows.
     fn has_workflows(&self) -> bool {
         self.manifests.iter().any(|one| one.has_workflows())
     }
@@ -136,10 +140,9 @@ impl<'a> Comparer<'a> {
         if let Some(old) = old.as_ref().filter(|old| !old.keys().eq(new.keys())) {
             let harm = match (walk.flow, covers(&new, old), covers(old, &new)) {
                 (Flow::Input, false, _) => Some("some calls that are valid now will be refused"),
-                (Flow::Reply, _, false) => Some("its callers do not expect that"),
-                (Flow::Reply, false, _) if self.has_workflows() => {
-                    Some("a workflow may have stored a value that the new type refuses")
-                }
+                (Flow::Reply | Flow::Result, _, false) => Some("its callers do not expect that"),
+                (Flow::Reply, false, _) if self.has_workflows() => Some(REFUSES_STORED),
+                (Flow::Result, false, _) => Some(REFUSES_STORED),
                 (Flow::Record, false, _) => Some("stored records may become unreadable"),
                 (Flow::Record, _, false) => Some("a rollback could not read the new records"),
                 _ => None,
@@ -158,6 +161,12 @@ impl<'a> Comparer<'a> {
                 if let Some(before) = before
                     && walk.seen.insert([before, schema].map(ptr::from_ref))
                 {
+                    if walk.flow == Flow::Result && *before != ANY {
+                        for keyword in tightened(before, schema) {
+                            let what = format!("{path} gets a stricter {keyword}");
+                            self.note(&what, Some(REFUSES_STORED));
+                        }
+                    }
                     self.compare_fields(walk, path, [before, schema], [old.as_ref(), Some(&new)]);
                     self.compare_members(walk, path, [before, schema]);
                 }
@@ -184,7 +193,7 @@ impl<'a> Comparer<'a> {
         }
         let renamed = match flow {
             Flow::Record => BTreeMap::new(),
-            Flow::Input | Flow::Reply => self.renames_in(objects),
+            Flow::Input | Flow::Reply | Flow::Result => self.renames_in(objects),
         };
         // A renamed field is compared under its stored name in a record, and under its old name in
         // a call.
@@ -213,6 +222,9 @@ impl<'a> Comparer<'a> {
                      default",
                 ),
                 Flow::Reply => None,
+                Flow::Result => {
+                    Some("the results of finished workflows lack it; give it a default")
+                }
             };
             let lacking = lacking.filter(|_| is_required && !was_required);
             // A type that is derived from the record cannot be told from an unrelated one, and a
@@ -237,7 +249,8 @@ impl<'a> Comparer<'a> {
                     self.compare_types(walk, &path, [&ANY, new]);
                 }
                 [None, _] => {
-                    additions.requires_new_replies |= is_required && flow == Flow::Reply;
+                    additions.requires_new_replies |=
+                        is_required && matches!(flow, Flow::Reply | Flow::Result);
                     self.add_field(flow, name);
                     let refused =
                         is_closed(old).then_some("the old version refuses unknown fields");
@@ -246,7 +259,7 @@ impl<'a> Comparer<'a> {
                 [_, None] => {
                     let harm = match flow {
                         Flow::Input => None,
-                        Flow::Reply => Some("its callers may need it"),
+                        Flow::Reply | Flow::Result => Some("its callers may need it"),
                         Flow::Record if !dot.is_empty() => Some("the records lose it"),
                         Flow::Record => Some(
                             "the records lose it; to keep it under another name, declare that in \
@@ -318,6 +331,9 @@ impl<'a> Comparer<'a> {
             (Flow::Reply, Callers::Clients | Callers::Web) => {
                 Some("its clients must read the new name")
             }
+            (Flow::Result, Callers::Clients | Callers::Web) => {
+                Some("clients that call WORKFLOW.STATUS must read both names")
+            }
             (Flow::Input, Callers::Web) => {
                 Some("JSON may still use the old name, but a form must send the new one")
             }
@@ -380,6 +396,23 @@ fn is_translated(key: &str, object: &Value, union: Option<&Variants<'_>>) -> boo
     };
     let mut variants = union.into_iter().flat_map(|all| all.values().flatten());
     !variants.any(|one| may_be_object(one) && !is_distinct(one) && takes(one, key))
+}
+
+/// The constraints with which `new` may refuse a value that `old` admits.
+fn tightened(old: &Value, new: &Value) -> impl Iterator<Item = &'static str> {
+    const LOWER: [&str; 4] = ["minimum", "exclusiveMinimum", "minLength", "minItems"];
+    const UPPER: [&str; 4] = ["maximum", "exclusiveMaximum", "maxLength", "maxItems"];
+    const EXACT: [&str; 3] = ["pattern", "format", "multipleOf"];
+    let keywords = LOWER.into_iter().chain(UPPER).chain(EXACT);
+    keywords.filter(
+        move |keyword| match [old, new].map(|one| one.get(keyword)) {
+            [_, None] => false,
+            [None, Some(_)] => true,
+            [Some(old), Some(new)] if LOWER.contains(keyword) => new.as_f64() > old.as_f64(),
+            [Some(old), Some(new)] if UPPER.contains(keyword) => new.as_f64() < old.as_f64(),
+            [Some(old), Some(new)] => new != old,
+        },
+    )
 }
 
 fn is_closed(object: &Value) -> bool {
