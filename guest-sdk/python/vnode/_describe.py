@@ -34,7 +34,7 @@ def describe(app: App) -> tuple[dict[str, Types], dict[str, Schema]]:
 
 
 def describe_private(app: App) -> dict[str, Types]:
-    """The types of the other calls, the tables and the workflows' results, and queues' limits."""
+    """The types of the other calls, of tables and of workflows' results; the limits of queues."""
     private = (name for name in app.signatures if not app.policies[name].is_public)
     described = {name: _of_call(app, name, _self_contained) for name in private}
     for name, route in app.handlers.items():

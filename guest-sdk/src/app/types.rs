@@ -212,19 +212,15 @@ pub(crate) fn describe(app: &App) -> wit::Description {
         let name = format!("result:{}", workflow.procedure.policy.name);
         (name, describe_privately(workflow.result))
     });
-    let signatures =
-        calls
-            .chain(tables)
-            .chain(queues)
-            .chain(results)
-            .map(|(name, (parameters, reply))| {
-                let named = |(name, schema): (&str, _)| (name.replace("r#", ""), schema);
-                wit::Signature {
-                    name,
-                    parameters: parameters.into_iter().map(named).collect(),
-                    reply,
-                }
-            });
+    let all = calls.chain(tables).chain(queues).chain(results);
+    let signatures = all.map(|(name, (parameters, reply))| {
+        let named = |(name, schema): (&str, _)| (name.replace("r#", ""), schema);
+        wit::Signature {
+            name,
+            parameters: parameters.into_iter().map(named).collect(),
+            reply,
+        }
+    });
     let signatures = signatures.collect();
     let definitions = generator.take_definitions(true).into_iter();
     wit::Description {

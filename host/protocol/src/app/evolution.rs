@@ -11,7 +11,7 @@ use serde_json::Value;
 use self::types::{ANY, Callers, Comparer, Flow};
 use super::additions::Additions;
 use super::binding::Binding;
-use super::host_commands::{EVENT_PREFIX, RESULT_PREFIX};
+use super::host_commands::{EVENT_PREFIX, PUSH_SUFFIX, RESULT_PREFIX};
 use super::renames::{FieldNames, Renames};
 use super::{Manifest, Route, Signature, Visibility};
 use crate::descriptor::changes::admits;
@@ -51,7 +51,12 @@ impl Evolution {
         compare_tables(&mut comparer, manifests);
         for spec in &new.0.commands {
             if let Some((_, before)) = old.0.command(&spec.name) {
-                compare_calls(&mut comparer, manifests, [before, spec]);
+                let is_queue = old
+                    .0
+                    .command(&format!("{}{PUSH_SUFFIX}", spec.name))
+                    .is_some();
+                let reply = if is_queue { Flow::Result } else { Flow::Reply };
+                compare_calls(&mut comparer, manifests, [before, spec], reply);
             }
         }
         compare_events(&mut comparer, manifests);
@@ -132,6 +137,7 @@ fn compare_calls<'a>(
     comparer: &mut Comparer<'a>,
     manifests: [&'a Manifest; 2],
     [old, new]: [&CommandSpec; 2],
+    reply: Flow,
 ) {
     let name = &new.name;
     comparer.subject.clone_from(name);
@@ -172,7 +178,7 @@ fn compare_calls<'a>(
         }
     }
     let replies = [before.map_or(&ANY, |one| &one.reply), &after.reply];
-    comparer.compare(Flow::Reply, "reply", replies);
+    comparer.compare(reply, "reply", replies);
     if let Some(results) = declared_by_both(manifests, &format!("{RESULT_PREFIX}{name}")) {
         comparer.compare(Flow::Result, "result", results);
     }

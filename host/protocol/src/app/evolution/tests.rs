@@ -250,7 +250,7 @@ fn events_and_results_are_compared_if_both_versions_declare_them() {
 }
 
 #[test]
-fn a_stricter_bound_is_harmful_only_in_the_result_of_a_workflow() {
+fn a_stricter_bound_is_harmful_in_the_result_of_a_workflow() {
     let version = |name: &str, keyword: &str, bound: &Value| {
         let (mut declared, parameters) = (call(1, &[], json!({})), Vec::new());
         let reply = json!({"type": "array", "items": {"type": "string", keyword: bound}});
@@ -270,6 +270,17 @@ fn a_stricter_bound_is_harmful_only_in_the_result_of_a_workflow() {
         assert_eq!(plan("result:FILE", &wide, &wide), "");
         assert_eq!(plan("FILE", &wide, &narrow), "");
     }
+}
+
+#[test]
+fn the_reply_of_a_queue_is_a_stored_result() {
+    let [mut old, new] =
+        [9, 5].map(|most| call(1, &[], json!({"type": "number", "maximum": most})));
+    assert_eq!(plan(&old, &new), "");
+    let mut push = old.0.commands[0].clone();
+    push.name = "FILE.PUSH".into();
+    old.0.commands.push(push);
+    assert_eq!(plan(&old, &new), "reply gets a stricter maximum!");
 }
 
 #[test]

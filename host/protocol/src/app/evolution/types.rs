@@ -1,5 +1,5 @@
 //! Compares two JSON Schemas by their types and fields. Bounds, patterns and formats matter only
-//! in a workflow's result. A deploy checks the other stored values themselves.
+//! in the result of a workflow or a queue. A deploy checks the other stored values themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ptr;
@@ -21,7 +21,8 @@ const STEPS_MAX: usize = 1 << 20;
 const CHANGES_MAX: usize = 1000;
 const TEXT_CHARS_MAX: usize = 200;
 
-const REFUSES_STORED: &str = "a workflow may have stored a value that the new type refuses";
+const REFUSES_STORED: &str =
+    "a workflow or a queue may have stored a value that the new type refuses";
 
 /// Who writes a value, and who reads it.
 #[derive(Clone, Copy, PartialEq)]
@@ -30,7 +31,7 @@ pub(super) enum Flow {
     Input,
     /// The new version sends it to old callers.
     Reply,
-    /// Like a reply, but the new version also reads those that the old one has stored.
+    /// The result of a workflow or a queue's item: a reply that the new version may find stored.
     Result,
     /// Each version reads what the other has stored.
     Record,
@@ -223,7 +224,7 @@ impl<'a> Comparer<'a> {
                 ),
                 Flow::Reply => None,
                 Flow::Result => {
-                    Some("the results of finished workflows lack it; give it a default")
+                    Some("the results that are already stored lack it; give it a default")
                 }
             };
             let lacking = lacking.filter(|_| is_required && !was_required);
@@ -332,7 +333,7 @@ impl<'a> Comparer<'a> {
                 Some("its clients must read the new name")
             }
             (Flow::Result, Callers::Clients | Callers::Web) => {
-                Some("clients that call WORKFLOW.STATUS must read both names")
+                Some("its clients must read the new name, and the old one in a stored result")
             }
             (Flow::Input, Callers::Web) => {
                 Some("JSON may still use the old name, but a form must send the new one")
