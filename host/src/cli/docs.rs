@@ -71,8 +71,9 @@ fn find(given: &str) -> Result<Page, Failure> {
         Page::all().find(|page| page.path == given || page.name.strip_prefix(folder) == Some(short))
     };
     FOLDERS.iter().find_map(named).ok_or_else(|| {
-        Failure::usage(format!("the manual has no page {given:?}"))
-            .next("`host docs` lists the pages, and `host docs --search WORDS` searches them")
+        Failure::usage(format!("the manual has no page {given:?}")).next(
+            "`host docs` lists the pages, and `host docs --search 'some words'` searches them",
+        )
     })
 }
 
