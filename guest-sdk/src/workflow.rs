@@ -49,6 +49,8 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use self::run::encode_result;
 pub use self::step::{Retry, Step};
 use crate::app::values::{Argument, decode_argument, decode_reply};
 use crate::app_bindings::exports::vnode::host::workflows as wit;

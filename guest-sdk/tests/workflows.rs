@@ -7,6 +7,7 @@
     reason = "a test fails by panicking"
 )]
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use guest_sdk::app::prelude::*;
@@ -92,6 +93,12 @@ workflows! {
             _ => workflow::continue_as_new(tally(id, sum + vote)).await,
         }
     }
+
+    /// Return a map whose keys JSON cannot represent
+    #[workflow]
+    async fn grid(_id: String) -> Result<BTreeMap<(u8, u8), u8>> {
+        Ok(BTreeMap::from([((1, 2), 3)]))
+    }
 }
 
 /// Starts an order, and answers the attempts of its charge.
@@ -127,6 +134,19 @@ fn a_workflow_retries_a_request_and_takes_an_event_after_a_restart() {
         .unwrap();
     assert_eq!(outcome(&mut shop), (State::Completed, "ada".into(), -1));
     assert_eq!(shop.steps("a"), ["reserve", "charge", "paid", "patience"]);
+}
+
+#[test]
+fn a_workflow_whose_result_cannot_be_encoded_is_stuck() {
+    let mut shop = TestVnode::<Shop>::new();
+    drop(shop.run(grid("a")));
+    let status = shop.run(workflow::status::<String>("a")).unwrap();
+    assert_eq!(status.state, State::Stuck);
+    let error = status.error.unwrap();
+    assert!(
+        error.contains("GRID returned a result that cannot be encoded as JSON: key must be a"),
+        "{error}"
+    );
 }
 
 #[test]

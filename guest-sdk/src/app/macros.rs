@@ -325,7 +325,7 @@ macro_rules! workflows {
                             values::decode_argument("id", args.next())?
                             $(, values::decode_argument(stringify!($arg), args.next())?)*
                         );
-                        Ok(values::encode_result(&running.await?))
+                        Ok($crate::workflow::encode_result(&running.await?))
                     }),
                 },
                 retention: [$($retention,)? ::std::time::Duration::from_secs(7 * 86_400)][0],

@@ -75,16 +75,6 @@ pub fn encode_reply(value: &impl Serialize, policy: Policy) -> Result<Reply> {
     encoded.map_err(|why| Error::err(format!("cannot encode the reply: {why}")))
 }
 
-/// Encodes the value that a workflow has returned.
-///
-/// # Panics
-/// If serde cannot encode it. An error would fail the workflow for good, whereas a trap leaves it
-/// stuck until a fix.
-#[allow(clippy::panic, reason = "a workflow that traps can be continued")]
-pub fn encode_result(value: &impl Serialize) -> Reply {
-    encode_reply(value, Policy::of("")).unwrap_or_else(|error| panic!("{}", error.message()))
-}
-
 /// Decodes a RESP value that [`encode_reply`] has made.
 pub(crate) fn decode_reply<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     let decoded = match bytes {
@@ -98,7 +88,7 @@ pub(crate) fn decode_reply<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     decoded.map_err(|why| Error::err(format!("a command's reply has an unexpected type: {why}")))
 }
 
-fn to_reply(value: Value) -> Reply {
+pub(crate) fn to_reply(value: Value) -> Reply {
     match value {
         Value::Null => Reply::Nil,
         Value::Bool(truth) => Reply::Bool(truth),
@@ -233,12 +223,6 @@ mod tests {
         let reply = b"$3\r\n\xff\x00\x80\r\n";
         assert_eq!(decode_reply(reply), Ok(vec![0xff_u8, 0, 0x80]));
         assert!(decode_reply::<String>(reply).is_err());
-    }
-
-    #[test]
-    #[should_panic(expected = "cannot encode the reply: key must be a string")]
-    fn a_result_that_cannot_be_encoded_traps() {
-        encode_result(&BTreeMap::from([((1, 2), 3)]));
     }
 
     #[test]

@@ -3,7 +3,9 @@
 use std::cell::RefCell;
 use std::task::Poll;
 
-use crate::app::App;
+use serde::Serialize;
+
+use crate::app::{App, values};
 use crate::app_bindings::exports::vnode::host::workflows as wit;
 use crate::door::Export;
 use crate::procedure::{Executor, Slot};
@@ -23,6 +25,8 @@ struct Steps {
     /// The changes to report to the host when the current call returns.
     begun: Vec<wit::Step>,
     abandoned: Vec<u32>,
+    /// Why the workflow's result cannot be stored.
+    crash: Option<String>,
 }
 
 /// Begins a step of the running workflow. Returns its number, and where its result arrives.
@@ -39,6 +43,20 @@ pub(super) fn begin(step: wit::Step) -> Result<(u32, Slot)> {
 
 pub(super) fn abandon(number: u32) {
     STEPS.with_borrow_mut(|steps| steps.iter_mut().for_each(|all| all.abandoned.push(number)));
+}
+
+/// Encodes the value that the running workflow has returned. If serde cannot encode it, the
+/// workflow becomes stuck until a fix is deployed. An error would fail it for good.
+pub fn encode_result(value: &impl Serialize) -> Reply {
+    let encoded = serde_json::to_value(value).map(values::to_reply);
+    encoded.unwrap_or_else(|error| {
+        let crash = format!(
+            "returned a result that cannot be encoded as JSON: {error}; change the type that the \
+             workflow returns, and deploy again"
+        );
+        STEPS.with_borrow_mut(|steps| steps.get_or_insert_default().crash = Some(crash));
+        Reply::Nil
+    })
 }
 
 /// One replay of a workflow.
@@ -76,9 +94,10 @@ impl Run {
         wit::Progress {
             begun: steps.begun,
             abandoned: steps.abandoned,
-            state: match output {
-                Poll::Pending => wit::State::Waiting,
-                Poll::Ready(result) => wit::State::Finished(resp::encode(result)),
+            state: match (steps.crash, output) {
+                (Some(reason), _) => wit::State::Crashed(reason),
+                (None, Poll::Pending) => wit::State::Waiting,
+                (None, Poll::Ready(result)) => wit::State::Finished(resp::encode(result)),
             },
         }
     }
