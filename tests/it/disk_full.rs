@@ -200,12 +200,23 @@ fn a_node_can_restart_and_purge_a_service_on_a_disk_that_another_program_has_fil
     };
     let node = disk.node(&["--vnode", "kv"]).start();
     let (keys, _) = fill(&mut node.client(), &noise());
-    disk.add_ballast("first", u64::MAX);
-    assert_eq!(node.client().run("VNODE.WITH DW 1 -- DEL k0"), 1.into());
+    // The other program keeps writing, so it also takes the space that the node releases.
+    let reserved = || fs::metadata(disk.root.join("data/store/reserve")).map(|file| file.len());
+    let mut files = 0..;
+    let mut fill_up = || disk.add_ballast(&format!("log{}", files.next().unwrap()), u64::MAX);
+    eventually("the node to release its reserve", || {
+        fill_up();
+        (reserved().unwrap() < 1 << 20).then_some(())
+    });
+    for n in [0, 2, 3] {
+        fill_up();
+        let command = format!("VNODE.WITH DW 1 -- DEL k{n}");
+        assert_eq!(node.client().run(&command), 1.into());
+    }
     drop(node);
-    disk.add_ballast("second", u64::MAX);
+    fill_up();
     let node = disk.node(&[]).start();
-    assert_eq!(node.client().run("EXISTS k0 k1"), 1.into());
+    assert_eq!(node.client().run("EXISTS k0 k1 k2 k3"), 1.into());
     node.must(&["service", "remove", "kv", "--purge", "--yes"]);
     eventually("the node to be writable again", || {
         (!is_full(&node)).then_some(())

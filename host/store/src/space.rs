@@ -239,6 +239,12 @@ impl Space {
         self.state.lock().reserve.release()
     }
 
+    /// Releases reserved space for a journal write of `bytes` that has just failed. Returns whether
+    /// any space was freed.
+    pub(super) fn release_for_journal(&self, bytes: u64) -> bool {
+        self.state.lock().reserve.release_for_journal(bytes)
+    }
+
     /// Runs a compaction without counting its output as used disk space, because the compaction
     /// frees at least as much when it ends.
     pub(super) fn lend<T>(&self, compact: impl FnOnce() -> T) -> T {

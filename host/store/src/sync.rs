@@ -26,6 +26,9 @@ use super::sealed::{checksum, sync_directory};
 
 /// The delay before a failed write is retried.
 const RETRY: Duration = Duration::from_secs(1);
+/// How often a failed write releases reserved disk space and is repeated at once. Once may not be
+/// enough, because another thread or program can take the space first.
+const RELEASES_MAX: usize = 4;
 /// With durability `never`, records are passed to the operating system after this time, without a
 /// sync.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
@@ -124,7 +127,11 @@ impl Writer {
             let work = self.wait(journal);
             let bytes = self.pending.len() as u64;
             let mut done = self.perform(journal, work);
-            if matches!(done, Err(WriteError::Transient(_))) && shared.space.release_reserve() {
+            for _ in 0..RELEASES_MAX {
+                let has_failed = matches!(done, Err(WriteError::Transient(_)));
+                if !has_failed || !shared.space.release_for_journal(bytes) {
+                    break;
+                }
                 done = self.perform(journal, work);
             }
             if shared.space.note_written(bytes) || done.is_err() {
@@ -259,13 +266,19 @@ impl Writer {
         }
         let len = self.pending.len();
         let end = self.offset + len as u64;
-        let allocated = self.allocated.max(end.next_multiple_of(ALLOCATE_BYTES));
+        let mut allocated = self.allocated.max(end.next_multiple_of(ALLOCATE_BYTES));
         if end > self.allocated {
             let zeros = usize::try_from(allocated - end).unwrap_or(0);
             self.pending.resize(len + zeros, 0);
         }
-        let written = self.file.write_all_at(&self.pending, self.offset);
+        let mut written = self.file.write_all_at(&self.pending, self.offset);
         self.pending.truncate(len);
+        if written.is_err() && end > self.allocated {
+            // A full disk may have room for the records, though not for all of the zeros.
+            written = (self.file.write_all_at(&self.pending, self.offset))
+                .and_then(|()| self.file.metadata())
+                .map(|file| allocated = file.len());
+        }
         written.map_err(|error| {
             WriteError::Transient(format!(
                 "{error}; free some disk space, and writes will resume automatically"
