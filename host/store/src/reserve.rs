@@ -55,7 +55,7 @@ impl Reserve {
         Self {
             path,
             bytes,
-            start_bytes: bytes / 4,
+            start_bytes: bytes.saturating_sub(JOURNAL_BYTES) / 4,
         }
     }
 
@@ -63,10 +63,14 @@ impl Reserve {
     /// grow by more than `spare` bytes.
     pub(super) fn resize(&mut self, bytes: u64, spare: u64) {
         let total = bytes + JOURNAL_BYTES;
-        if self.bytes == total || total.saturating_sub(self.bytes) > spare {
+        if total.saturating_sub(self.bytes) > spare {
             return;
         }
-        (self.bytes, self.start_bytes) = (total, bytes / 4);
+        // A released reserve can be exactly as large as the whole reserve of a smaller store.
+        self.start_bytes = bytes / 4;
+        if std::mem::replace(&mut self.bytes, total) == total {
+            return;
+        }
         self.change(|file| {
             fallocate(file, FallocateFlags::empty(), 0, total)?;
             file.set_len(total)
@@ -130,5 +134,18 @@ mod tests {
         );
         reserve.resize(BYTES_MIN, u64::MAX);
         assert_eq!(size(), BYTES_MIN + JOURNAL_BYTES);
+    }
+
+    #[test]
+    fn a_reserve_has_the_same_parts_after_the_store_has_shrunk_and_after_a_restart() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut reserve = Reserve::open(directory.path());
+        reserve.resize(4 * BYTES_MIN, u64::MAX);
+        assert!(reserve.release());
+        reserve.resize(BYTES_MIN, 0);
+        for mut reserve in [Reserve::open(directory.path()), reserve] {
+            assert!(reserve.release());
+            assert_eq!(reserve.bytes, BYTES_MIN / 4 + JOURNAL_BYTES);
+        }
     }
 }
