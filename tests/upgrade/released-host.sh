@@ -39,8 +39,12 @@ build() {
     # WASI's clocks that this release refuses.
     tar -xmzf "$released/../../tests/upgrade/guests-0.1.0.tar.gz" -C target/guests
   fi
-  # Only the guests' compiler is worth optimising for these tests.
-  for setting in opt-level=0 debug=false package.{cranelift-codegen,regalloc2}.opt-level=1; do
+  # Usually only the guests' compiler is worth optimising. But a node repeats the last step of a
+  # handoff until it takes less than a second, and on a busy machine the first two releases are too
+  # slow for that unless they are optimised.
+  local level=0
+  case $version in 0.1.0 | 0.1.1) level=1 ;; esac
+  for setting in "opt-level=$level" debug=false package.{cranelift-codegen,regalloc2}.opt-level=1; do
     cargo+=(--config "profile.release.$setting")
   done
   "${cargo[@]}" --release -p host --bin host
