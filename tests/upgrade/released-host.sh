@@ -42,9 +42,9 @@ build() {
   # Usually only the guests' compiler is worth optimising. But a node repeats the last step of a
   # handoff until it takes less than a second, and on a busy machine the first two releases are too
   # slow for that unless they are optimised.
-  local level=0
-  case $version in 0.1.0 | 0.1.1) level=1 ;; esac
-  for setting in "opt-level=$level" debug=false package.{cranelift-codegen,regalloc2}.opt-level=1; do
+  local opt=0
+  case $version in 0.1.0 | 0.1.1) opt=1 ;; esac
+  for setting in "opt-level=$opt" debug=false package.{cranelift-codegen,regalloc2}.opt-level=1; do
     cargo+=(--config "profile.release.$setting")
   done
   "${cargo[@]}" --release -p host --bin host
