@@ -7,6 +7,7 @@
 //! twice and only those that differ both times are repaired. Differing objects are merged in both
 //! directions.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,6 +51,11 @@ const PAGE_FAILURES_MAX: u32 = 3;
 /// While a hash tree leaf is being repaired, the trees are compared again after this many pages, to
 /// check whether the leaf still differs.
 const RECHECK_PAGES: u32 = 8;
+/// The most leaves that one step of a [`Push`] works on concurrently.
+const STEP_LEAVES_MAX: usize = 16;
+/// One step of a [`Push`] aims to list at most this many rows, and to send at most this many bytes.
+const STEP_ROWS: usize = 512;
+const STEP_BYTES: u64 = 64 * 1024;
 
 /// Runs anti-entropy for as long as the node runs: compares this node's ranges with their other
 /// replicas, a few ranges at a time.
@@ -186,10 +192,11 @@ impl Pair<'_> {
 
     /// Prepares a one-way sync that sends `other` the rows that only `first` has.
     pub async fn push(&self) -> Result<Push<'_>, Failure> {
+        let leaves = self.differing().await?.into_iter();
         Ok(Push {
             pair: self,
-            leaves: self.differing().await?.into_iter(),
-            place: None,
+            leaves: leaves.map(|leaf| (leaf, Vec::new())).collect(),
+            window: 1,
         })
     }
 
@@ -409,22 +416,70 @@ impl Pair<'_> {
 /// A one-way sync from the first replica of a pair to the other, page by page.
 pub struct Push<'a> {
     pair: &'a Pair<'a>,
-    leaves: std::vec::IntoIter<u16>,
-    /// The hash tree leaf whose rows are currently being sent, and the cursor of its next page.
-    place: Option<(u16, Vec<u8>)>,
+    /// The hash tree leaves that remain, each with the cursor of its next page.
+    leaves: VecDeque<(u16, Vec<u8>)>,
+    /// How many leaves the next step works on concurrently.
+    window: usize,
 }
 
 impl Push<'_> {
-    /// Sends the next page. Returns the amount sent, or `None` when all pages are done.
+    /// Sends the next page of one leaf, or of several small ones. Returns the amount sent, or
+    /// `None` when all pages are done.
     pub async fn next(&mut self) -> Result<Option<Amount>, Failure> {
-        let begin = |leaf| (leaf, Vec::new());
-        let Some((leaf, from)) = self.place.take().or_else(|| self.leaves.next().map(begin)) else {
+        if self.leaves.is_empty() {
             return Ok(None);
-        };
-        let pair = self.pair;
-        let (own, other, next) = pair.rows(leaf, &from).await?;
-        let sent = pair.send((pair.first, &own), (pair.other, &other)).await?;
-        self.place = next.map(|next| (leaf, next));
-        Ok(Some(sent))
+        }
+        let (pair, count) = (self.pair, self.window.min(self.leaves.len()));
+        let pages = self.leaves.drain(..count).map(|(leaf, from)| async move {
+            let (own, other, next) = pair.rows(leaf, &from).await?;
+            let sent = pair.send((pair.first, &own), (pair.other, &other)).await?;
+            Ok::<_, Failure>((own.len() + other.len(), sent, next.map(|next| (leaf, next))))
+        });
+        let (mut listed, mut total) = (0, Amount::default());
+        for page in join_all(pages.collect()).await {
+            let (rows, sent, rest) = page?;
+            listed += rows;
+            total.objects += sent.objects;
+            total.bytes += sent.bytes;
+            if let Some(rest) = rest {
+                self.leaves.push_front(rest);
+            }
+        }
+        self.window = next_window(count, listed, total.bytes);
+        Ok(Some(total))
+    }
+}
+
+/// How many leaves a push takes next, after a step that has listed `rows` and sent `bytes` for
+/// `leaves` leaves. A leaf takes three round trips, so small leaves share them. Large leaves go one
+/// at a time, so that clients' commands do not wait behind them.
+fn next_window(leaves: usize, rows: usize, bytes: u64) -> usize {
+    let by_rows = leaves * STEP_ROWS / rows.max(1);
+    let by_bytes = leaves as u64 * STEP_BYTES / bytes.max(1);
+    let fitting = by_rows.min(usize::try_from(by_bytes).unwrap_or(usize::MAX));
+    fitting.min(2 * leaves).clamp(1, STEP_LEAVES_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_push_takes_more_leaves_at_once_only_while_they_are_small() {
+        for (leaves, rows, bytes, next) in [
+            (1, 0, 0, 2),
+            (4, 8, 800, 8),
+            (16, 32, 3200, 16),
+            (16, 2 * STEP_ROWS, 0, 8),
+            (16, 16, 4 * STEP_BYTES, 4),
+            (16, 16, 1 << 30, 1),
+            (1, 4096, 0, 1),
+        ] {
+            assert_eq!(
+                next_window(leaves, rows, bytes),
+                next,
+                "{leaves} {rows} {bytes}"
+            );
+        }
     }
 }
