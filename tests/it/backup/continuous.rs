@@ -147,6 +147,23 @@ fn three_nodes_that_lose_their_writer_and_then_every_disk_are_restored_to_exact_
 }
 
 #[test]
+fn nodes_that_join_leave_the_destination_to_the_claimant() {
+    const ROUNDS: usize = 100_000;
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = Cluster::faulty(3, &[SMALL, &["--backup-to", arg(&folder.path())]].concat());
+    // The backup threads that these nodes started while they were alone are not told to stop.
+    (2..=3).for_each(|number| cluster.fail_at(number, "backup-keeper", ROUNDS));
+    let cluster = cluster.joined();
+    let left = cluster.failures_left(3, "backup-keeper");
+    eventually("the threads to see the new cluster", || {
+        (cluster.failures_left(3, "backup-keeper") + 3 < left).then_some(())
+    });
+    await_shipped_by(cluster.node(1));
+    let claim = std::fs::read_to_string(folder.path().join("writer.json")).unwrap();
+    assert_has(&claim, "node1@test");
+}
+
+#[test]
 fn a_destination_that_is_gone_or_not_ours_shows_in_the_status_and_stops_no_write() {
     let folder = tempfile::tempdir().unwrap();
     let (destination, away) = (folder.path().join("backups"), folder.path().join("away"));

@@ -58,6 +58,9 @@ impl Drop for Thread {
 
 impl Worker for Keeper {
     async fn round(&mut self) -> Round {
+        if vnode_cluster::fails("backup-keeper") {
+            return Ok(Next::After(CHECK_EVERY));
+        }
         self.thread.take_if(|one| one.handle.is_finished());
         let (node, view) = (Arc::clone(&self.node), self.node.runtime().view());
         let (backups, now_ms) = (&node.health().backups, node.runtime().clock.now_ms());
@@ -149,6 +152,11 @@ impl Job {
         let mut is_checked = false;
         while let Some(node) = self.node.upgrade() {
             let view = node.runtime().view();
+            // A node that has just joined a cluster gets here before the keeper stops its thread.
+            // It must not take the destination from that cluster's claimant.
+            if view.claimant() != Some(view.me()) {
+                break;
+            }
             let writer = Writer {
                 cluster: view.map().cluster().to_string(),
                 node: node.name.to_string(),
