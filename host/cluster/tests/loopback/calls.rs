@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use vnode_cluster::peers::{PeerError, Verdict};
 use vnode_cluster::wire::BODY_BYTES_MAX;
 
-use super::nodes::{call, hold_all, name, pair, soon, until};
+use super::nodes::{at_once, call, hold_all, late, name, pair, until};
 
 #[tokio::test]
 async fn concurrent_rpcs_each_get_their_own_reply() {
@@ -62,10 +62,8 @@ async fn slow_rpc_times_out_without_affecting_other_rpcs_on_the_link() {
 async fn calls_beyond_the_in_flight_limit_fail_as_busy_at_once() {
     let (a, handler, _served) = pair().await;
     let mut calls = hold_all(&a, &handler).await;
-    let before = Instant::now();
-    let refused = call(&a, b"more").await;
-    assert_eq!(refused, Err(PeerError::Busy { node: name("b") }));
-    assert!(before.elapsed() < Duration::from_millis(100));
+    let refused = at_once(call(&a, b"more"));
+    assert_eq!(refused, Some(Err(PeerError::Busy { node: name("b") })));
     handler.go.notify_waiters();
     while let Some(call) = calls.join_next().await {
         assert_eq!(call.unwrap(), Ok(b"held".to_vec()));
@@ -119,7 +117,7 @@ async fn no_peer_link_task_is_left_running_after_the_nodes_are_dropped() {
     let before = metrics.num_alive_tasks();
     let (a, handler, served) = pair().await;
     a.set_address(&name("x"), "127.0.0.1:1");
-    assert!(a.call(&name("x"), Vec::new(), soon()).await.is_err());
+    assert!(a.call(&name("x"), Vec::new(), late()).await.is_err());
     let (b, deadline) = (name("b"), Instant::now() + Duration::from_millis(100));
     let held = a.call(&b, b"held".to_vec(), deadline);
     assert!(held.await.is_err());

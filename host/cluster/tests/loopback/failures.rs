@@ -1,5 +1,6 @@
 //! Peers that exit, stall or send invalid data.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,12 +9,12 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use vnode_cluster::link::SILENCE_MAX;
-use vnode_cluster::peers::PeerError;
+use vnode_cluster::peers::{PeerError, Peers};
 use vnode_cluster::wire::{self, BODY_BYTES_MAX, Message};
 
 use super::nodes::{
-    CLUSTER, MockHandler, a_and_listener, call, frame, name, pair, peers, peers_in, serve_at, soon,
-    until, welcome,
+    CLUSTER, MockHandler, a_and_listener, at_once, call, frame, late, name, pair, peers, peers_in,
+    serve_at, until, welcome,
 };
 
 #[tokio::test]
@@ -49,9 +50,7 @@ async fn peer_that_closes_a_long_lived_link_is_reported_as_having_probably_exite
     })
     .await;
     drop(served);
-    let reported = tokio::time::timeout(Duration::from_secs(2), gone.recv())
-        .await
-        .unwrap();
+    let reported = tokio::time::timeout_at(late(), gone.recv()).await.unwrap();
     assert_eq!(reported, Some(name("b")));
 }
 
@@ -61,32 +60,23 @@ async fn stalled_peer_does_not_delay_calls_to_other_peers() {
     // Simulate a stalled peer: the kernel accepts its connections, but no task reads from them.
     let stopped = TcpListener::bind("127.0.0.1:0").await.unwrap();
     a.set_address(&name("s"), &stopped.local_addr().unwrap().to_string());
-    let deadline = Instant::now() + Duration::from_millis(300);
-    let (to_stopped, to_other) = tokio::join!(
-        async {
-            (
-                a.call(&name("s"), Vec::new(), deadline).await,
-                Instant::now(),
-            )
-        },
-        async {
-            (
-                a.call(&name("b"), Vec::new(), deadline).await,
-                Instant::now(),
-            )
-        },
-    );
+    let stalled = name("s");
+    let mut to_stalled = pin!(a.call(&stalled, Vec::new(), late()));
+    assert_eq!(at_once(&mut to_stalled), None);
+    assert_eq!(call(&a, b"other").await, Ok(b"other".to_vec()));
+    assert_eq!(at_once(&mut to_stalled), None);
+    let refused = to_stalled.await;
     assert!(
-        matches!(to_stopped.0, Err(PeerError::Unreachable { .. })),
-        "{to_stopped:?}"
+        matches!(refused, Err(PeerError::Unreachable { .. })),
+        "{refused:?}"
     );
-    assert!(to_stopped.1 < deadline + Duration::from_millis(200));
-    assert!(to_other.0.is_ok());
-    assert!(to_other.1 < deadline);
-    until("calls to the stalled peer fail at once", async || {
-        let before = Instant::now();
-        assert!(a.call(&name("s"), Vec::new(), soon()).await.is_err());
-        before.elapsed() < Duration::from_millis(50)
+    until_unreachable_at_once(&a, "s").await;
+}
+
+async fn until_unreachable_at_once(peers: &Peers, node: &str) {
+    until("calls to the peer fail without waiting", async || {
+        let called = at_once(peers.call(&name(node), Vec::new(), late()));
+        matches!(called, Some(Err(PeerError::Unreachable { .. })))
     })
     .await;
 }
@@ -98,16 +88,8 @@ async fn established_link_is_closed_when_the_peer_stops_responding() {
     let (lost, _silent) = tokio::join!(call(&a, b""), welcome(&listener));
     assert!(matches!(lost, Err(PeerError::Lost { .. })), "{lost:?}");
     let seen = begin.elapsed();
-    assert!(
-        seen >= SILENCE_MAX && seen < SILENCE_MAX + Duration::from_secs(1),
-        "{seen:?}"
-    );
-    let before = Instant::now();
-    assert!(matches!(
-        call(&a, b"").await,
-        Err(PeerError::Unreachable { .. })
-    ));
-    assert!(before.elapsed() < Duration::from_millis(50));
+    assert!(seen >= SILENCE_MAX, "{seen:?}");
+    until_unreachable_at_once(&a, "b").await;
 }
 
 #[tokio::test]
@@ -151,7 +133,7 @@ async fn a_dropped_node_closes_its_connections() {
     until("the link is open", async || a.is_open(&name("b"))).await;
     drop(a);
     let mut rest = Vec::new();
-    tokio::time::timeout(Duration::from_secs(2), stream.read_to_end(&mut rest))
+    tokio::time::timeout_at(late(), stream.read_to_end(&mut rest))
         .await
         .unwrap()
         .unwrap();

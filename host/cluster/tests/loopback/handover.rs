@@ -43,9 +43,11 @@ impl Vnodes for LaggingVnodes {
     fn is_carried(&self, _: PartitionId, _: &NodeName) -> bool {
         true
     }
-    async fn carried(&self) {
+    fn carried(&self) -> impl Future<Output = ()> + Send {
+        // Count the call, not a poll: the driver's `select!` skips this future at random while
+        // another branch is ready.
         self.rounds.fetch_add(1, Ordering::Relaxed);
-        std::future::pending::<()>().await;
+        std::future::pending()
     }
     async fn carry_rest(&self, _: PartitionId, _: &NodeName) -> bool {
         true

@@ -5,7 +5,7 @@ use vnode_cluster::peers::PeerError;
 use vnode_cluster::wire::{Hello, PROTOCOL, Purpose};
 use vnode_ring::ClusterId;
 
-use super::nodes::{CLUSTER, Served, name, pair, peers_in, soon, until};
+use super::nodes::{CLUSTER, Served, late, name, pair, peers_in, until};
 
 #[tokio::test]
 async fn an_accepted_data_connection_is_passed_to_its_handler_with_the_handshake_message() {
@@ -96,7 +96,7 @@ async fn calls_fail_with_the_peers_reason_when_the_handshake_is_refused() {
     let (stranger, _) = peers_in(Some(ClusterId([9; 16])), "s");
     stranger.set_address(&name("b"), &served.address);
     let error = stranger
-        .call(&name("b"), Vec::new(), soon())
+        .call(&name("b"), Vec::new(), late())
         .await
         .unwrap_err();
     assert!(
@@ -104,7 +104,7 @@ async fn calls_fail_with_the_peers_reason_when_the_handshake_is_refused() {
         "{error}"
     );
     assert_eq!(
-        stranger.call(&name("x"), Vec::new(), soon()).await,
+        stranger.call(&name("x"), Vec::new(), late()).await,
         Err(PeerError::Unknown { node: name("x") })
     );
 }

@@ -1,8 +1,10 @@
 //! Test helpers: the links of two nodes, a and b, a mock request handler, and polling.
 
 use std::future::Future;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use rand::SeedableRng;
@@ -24,15 +26,24 @@ pub(super) fn name(text: &str) -> NodeName {
     text.parse().unwrap()
 }
 
-pub(super) fn soon() -> Instant {
-    Instant::now() + Duration::from_secs(5)
+/// A deadline that only a failing test reaches, however busy the machine is.
+pub(super) fn late() -> Instant {
+    Instant::now() + Duration::from_secs(60)
+}
+
+/// The output of `future`, if it is ready when it is first polled.
+pub(super) fn at_once<T>(future: impl Future<Output = T>) -> Option<T> {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => Some(output),
+        Poll::Pending => None,
+    }
 }
 
 pub(super) async fn until<F: Future<Output = bool>>(what: &str, mut check: impl FnMut() -> F) {
-    let limit = soon();
+    let limit = late();
     while !check().await {
         assert!(Instant::now() < limit, "timed out waiting until {what}");
-        tokio::task::yield_now().await;
+        tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 
@@ -131,7 +142,7 @@ pub(super) async fn a_and_listener() -> (Arc<Peers>, TcpListener) {
 
 /// Sends an RPC from node a to node b, with a generous deadline.
 pub(super) async fn call(a: &Peers, body: &[u8]) -> Result<Vec<u8>, PeerError> {
-    a.call(&name("b"), body.to_vec(), soon()).await
+    a.call(&name("b"), body.to_vec(), late()).await
 }
 
 /// Starts the maximum number of in-flight calls. The handler delays all their replies.
