@@ -144,7 +144,7 @@ fn a_workflow_whose_result_cannot_be_encoded_is_stuck() {
     assert_eq!(status.state, State::Stuck);
     let error = status.error.unwrap();
     assert!(
-        error.contains("GRID returned a result that cannot be encoded as JSON: key must be a"),
+        error.contains("GRID fails: its result cannot be encoded as JSON: key must be a"),
         "{error}"
     );
 }

@@ -348,7 +348,7 @@ impl<T: Vnode> TestVnode<T> {
         match state {
             State::Waiting if workflow.steps.iter().any(|one| one.is_awaited) => {}
             State::Waiting => return Err(stuck("can await only steps")),
-            State::Crashed(why) => return Err(stuck(&why)),
+            State::Crashed(why) => return Err(stuck(&format!("fails: {why}"))),
             State::Finished(result) => {
                 self.memory
                     .limits

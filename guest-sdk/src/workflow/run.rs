@@ -51,8 +51,8 @@ pub fn encode_result(value: &impl Serialize) -> Reply {
     let encoded = serde_json::to_value(value).map(values::to_reply);
     encoded.unwrap_or_else(|error| {
         let crash = format!(
-            "returned a result that cannot be encoded as JSON: {error}; change the type that the \
-             workflow returns, and deploy again"
+            "its result cannot be encoded as JSON: {error}; change the type that the workflow \
+             returns, and deploy again"
         );
         STEPS.with_borrow_mut(|steps| steps.get_or_insert_default().crash = Some(crash));
         Reply::Nil
