@@ -158,9 +158,12 @@ fn nodes_that_join_leave_the_destination_to_the_claimant() {
     eventually("the threads to see the new cluster", || {
         (cluster.failures_left(3, "backup-keeper") + 3 < left).then_some(())
     });
-    await_shipped_by(cluster.node(1));
-    let claim = std::fs::read_to_string(folder.path().join("writer.json")).unwrap();
-    assert_has(&claim, "node1@test");
+    eventually("the claimant to hold the destination", || {
+        let claimant = cluster.node(cluster.claimant());
+        await_shipped_by(claimant);
+        let claim = std::fs::read_to_string(folder.path().join("writer.json")).unwrap();
+        claim.contains(&claimant.name).then_some(())
+    });
 }
 
 #[test]
