@@ -53,8 +53,7 @@ pub fn local(runtime: &Runtime) -> PartitionSizes {
         for (alias, backing) in service.gaps.aliases(AliasState::Idle) {
             let shared = range_size(runtime, service, backing);
             if let Some(size) = sizes.get_mut(&alias.partition) {
-                size.objects += shared.objects;
-                size.bytes += shared.bytes;
+                *size += shared;
             }
         }
     }

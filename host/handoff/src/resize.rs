@@ -323,9 +323,7 @@ impl Resizer {
         }
         let mut total = Amount::default();
         for source in resize.from.partitions() {
-            let held = partition_sizes::local_size(&self.runtime, source);
-            total.objects += held.objects;
-            total.bytes += held.bytes;
+            total += partition_sizes::local_size(&self.runtime, source);
         }
         *self.resizing() = Resizing {
             id: resize.id,

@@ -381,9 +381,9 @@ impl Transfers {
     ) {
         let per_second = self.limits().bytes_per_second;
         let totals = self.totals.entry(which.kind).or_default();
-        add(&mut totals.sent, amount);
+        totals.sent += amount;
         if let Some(transfer) = self.all.get_mut(&which) {
-            add(&mut transfer.moved, amount);
+            transfer.moved += amount;
             transfer.rate.add(amount.bytes, now);
             transfer.cursors.extend(cursor);
             transfer.streak = None;
@@ -535,11 +535,6 @@ impl Transfers {
     pub fn received(&mut self, from: &NodeName, which: TransferKey) {
         self.incoming.remove(&(from.clone(), which));
     }
-}
-
-fn add(sum: &mut Amount, amount: Amount) {
-    sum.objects += amount.objects;
-    sum.bytes += amount.bytes;
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Types that describe transfers, shared by RPCs, anti-entropy and handoff.
 
+use std::ops::AddAssign;
+
 use serde::{Deserialize, Serialize};
 use vnode_ring::PartitionId;
 
@@ -66,6 +68,13 @@ pub struct Amount {
     pub objects: u64,
     /// The total size of the rows in bytes.
     pub bytes: u64,
+}
+
+impl AddAssign for Amount {
+    fn add_assign(&mut self, other: Amount) {
+        self.objects += other.objects;
+        self.bytes += other.bytes;
+    }
 }
 
 /// A node's limits on transfers.

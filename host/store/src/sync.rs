@@ -26,8 +26,8 @@ use super::sealed::{checksum, sync_directory};
 
 /// The delay before a failed write is retried.
 const RETRY: Duration = Duration::from_secs(1);
-/// How often a failed write releases reserved disk space and is repeated at once. Once may not be
-/// enough, because another thread or program can take the space first.
+/// How many times a failed write releases reserved disk space and is repeated at once. Once may not
+/// be enough, because another thread or program can take the space first.
 const RELEASES_MAX: usize = 4;
 /// With durability `never`, records are passed to the operating system after this time, without a
 /// sync.

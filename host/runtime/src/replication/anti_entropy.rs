@@ -262,6 +262,8 @@ impl Pair<'_> {
             let still = self.differing().await?;
             differing.retain(|leaf| still.binary_search(leaf).is_ok());
         }
+        // Unlike a push, this takes one leaf at a time. Several ranges and replicas are compared
+        // concurrently, and more requests would delay clients.
         let mut learned = 0;
         for leaf in differing {
             learned += self.repair_leaf(leaf).await?;
@@ -439,8 +441,7 @@ impl Push<'_> {
         for page in join_all(pages.collect()).await {
             let (rows, sent, rest) = page?;
             listed += rows;
-            total.objects += sent.objects;
-            total.bytes += sent.bytes;
+            total += sent;
             if let Some(rest) = rest {
                 self.leaves.push_front(rest);
             }
