@@ -22,5 +22,6 @@ pub mod transfer {
     pub use crate::transfer::*;
 }
 pub(crate) mod wait;
+mod window;
 
 pub use crate::executor::handover;

@@ -26,6 +26,7 @@ use vnode_store::Batch;
 use crate::replication::activity::Activity;
 use crate::replication::replicas::{self, To, held_words, page_words};
 use crate::replication::throttle::Turns;
+use crate::replication::window::Window;
 use crate::transfer::Amount;
 use crate::{Runtime, join_all};
 
@@ -51,11 +52,6 @@ const PAGE_FAILURES_MAX: u32 = 3;
 /// While a hash tree leaf is being repaired, the trees are compared again after this many pages, to
 /// check whether the leaf still differs.
 const RECHECK_PAGES: u32 = 8;
-/// The most leaves that one step of a [`Push`] works on concurrently.
-const STEP_LEAVES_MAX: usize = 16;
-/// One step of a [`Push`] aims to list at most this many rows, and to send at most this many bytes.
-const STEP_ROWS: usize = 512;
-const STEP_BYTES: u64 = 64 * 1024;
 
 /// Runs anti-entropy for as long as the node runs: compares this node's ranges with their other
 /// replicas, a few ranges at a time.
@@ -196,7 +192,7 @@ impl Pair<'_> {
         Ok(Push {
             pair: self,
             leaves: leaves.map(|leaf| (leaf, Vec::new())).collect(),
-            window: 1,
+            window: Window::default(),
         })
     }
 
@@ -420,67 +416,47 @@ pub struct Push<'a> {
     pair: &'a Pair<'a>,
     /// The hash tree leaves that remain, each with the cursor of its next page.
     leaves: VecDeque<(u16, Vec<u8>)>,
-    /// How many leaves the next step works on concurrently.
-    window: usize,
+    window: Window,
 }
 
 impl Push<'_> {
     /// Sends the next page of one leaf, or of several small ones. Returns the amount sent, or
-    /// `None` when all pages are done.
+    /// `None` when all pages are done. After an error or a cancellation, the next call sends the
+    /// unfinished pages again.
     pub async fn next(&mut self) -> Result<Option<Amount>, Failure> {
         if self.leaves.is_empty() {
             return Ok(None);
         }
-        let (pair, count) = (self.pair, self.window.min(self.leaves.len()));
-        let pages = self.leaves.drain(..count).map(|(leaf, from)| async move {
-            let (own, other, next) = pair.rows(leaf, &from).await?;
+        let (pair, count) = (self.pair, self.window.leaves().min(self.leaves.len()));
+        let pages = self.leaves.range(..count).map(|(leaf, from)| async move {
+            let (own, other, next) = pair.rows(*leaf, from).await?;
             let sent = pair.send((pair.first, &own), (pair.other, &other)).await?;
-            Ok::<_, Failure>((own.len() + other.len(), sent, next.map(|next| (leaf, next))))
+            Ok::<_, Failure>((own.len() + other.len(), sent, next))
         });
-        let (mut listed, mut total) = (0, Amount::default());
-        for page in join_all(pages.collect()).await {
-            let (rows, sent, rest) = page?;
-            listed += rows;
-            total += sent;
+        let pages = join_all(pages.collect()).await;
+        let (mut listed, mut total, mut failure) = (0, Amount::default(), None);
+        let taken = Vec::from_iter(self.leaves.drain(..count));
+        for ((leaf, from), page) in taken.into_iter().zip(pages) {
+            let rest = match page {
+                Ok((rows, sent, next)) => {
+                    listed += rows;
+                    total += sent;
+                    next
+                }
+                Err(error) => {
+                    failure = Some(error);
+                    Some(from)
+                }
+            };
             if let Some(rest) = rest {
-                self.leaves.push_front(rest);
+                self.leaves.push_front((leaf, rest));
             }
         }
-        self.window = next_window(count, listed, total.bytes);
-        Ok(Some(total))
-    }
-}
-
-/// How many leaves a push takes next, after a step that has listed `rows` and sent `bytes` for
-/// `leaves` leaves. A leaf takes three round trips, so small leaves share them. Large leaves go one
-/// at a time, so that clients' commands do not wait behind them.
-fn next_window(leaves: usize, rows: usize, bytes: u64) -> usize {
-    let by_rows = leaves * STEP_ROWS / rows.max(1);
-    let by_bytes = leaves as u64 * STEP_BYTES / bytes.max(1);
-    let fitting = by_rows.min(usize::try_from(by_bytes).unwrap_or(usize::MAX));
-    fitting.min(2 * leaves).clamp(1, STEP_LEAVES_MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_push_takes_more_leaves_at_once_only_while_they_are_small() {
-        for (leaves, rows, bytes, next) in [
-            (1, 0, 0, 2),
-            (4, 8, 800, 8),
-            (16, 32, 3200, 16),
-            (16, 2 * STEP_ROWS, 0, 8),
-            (16, 16, 4 * STEP_BYTES, 4),
-            (16, 16, 1 << 30, 1),
-            (1, 4096, 0, 1),
-        ] {
-            assert_eq!(
-                next_window(leaves, rows, bytes),
-                next,
-                "{leaves} {rows} {bytes}"
-            );
+        match failure {
+            None => self.window.fit(count, listed, total.bytes),
+            Some(failure) if count == 1 => return Err(failure),
+            Some(_) => self.window.narrow(),
         }
+        Ok(Some(total))
     }
 }
