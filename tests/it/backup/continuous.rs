@@ -158,6 +158,7 @@ fn nodes_that_join_leave_the_destination_to_the_claimant() {
     eventually("the threads to see the new cluster", || {
         (cluster.failures_left(3, "backup-keeper") + 3 < left).then_some(())
     });
+    (2..=3).for_each(|number| cluster.stop_failing(number, "backup-keeper"));
     eventually("the claimant to hold the destination", || {
         let claimant = cluster.node(cluster.claimant());
         await_shipped_by(claimant);

@@ -44,6 +44,7 @@ async fn peer_that_closes_a_long_lived_link_is_reported_as_having_probably_exite
     let handler = MockHandler::new();
     let served = serve_at("127.0.0.1:0", &b, &handler).await;
     a.set_address(&name("b"), &served.address);
+    call(&a, b"").await.unwrap();
     let begin = Instant::now();
     until("the link is steady", async || {
         call(&a, b"").await.is_ok() && begin.elapsed() > Duration::from_millis(1100)

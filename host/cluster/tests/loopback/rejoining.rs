@@ -99,7 +99,7 @@ async fn peers_remembering(incarnation: u64) -> BTreeMap<&'static str, Run> {
     runs
 }
 
-/// Restarts c, and checks that all nodes late see it as up, without a flood of packets.
+/// Restarts c, and checks that all nodes soon see it as up, without a flood of packets.
 async fn comes_back(mut runs: BTreeMap<&'static str, Run>, incarnation: u64) {
     runs.insert("c", Run::start("c", incarnation).await);
     introduce(&runs);
