@@ -39,6 +39,15 @@ fn rolling_restart_gated_on_readiness_keeps_every_key_of_a_memory_store() {
 }
 
 #[test]
+fn a_refill_copies_every_row_although_its_concurrent_requests_overflow_the_mailbox() {
+    let mut cluster = filled(MEMORY, 3000);
+    stop(&mut cluster, 3);
+    cluster.restart_with(3, &["--mailbox-commands-max", "4"]);
+    await_ready(cluster.node(3));
+    assert_stored(&cluster, cluster.copies("kv", "k", 3000));
+}
+
+#[test]
 fn readyz_and_the_cli_report_incomplete_replicas_after_an_interrupted_rebuild() {
     let mut cluster = filled(&[], KEYS);
     pause_transfers(&cluster);
