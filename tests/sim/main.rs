@@ -33,6 +33,7 @@ mod same;
 mod scale;
 mod storm;
 mod strong;
+mod syncs;
 mod transactions;
 mod world;
 

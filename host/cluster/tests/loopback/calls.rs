@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use vnode_cluster::peers::{PeerError, Verdict};
 use vnode_cluster::wire::BODY_BYTES_MAX;
 
-use super::nodes::{at_once, call, hold_all, late, name, pair, until};
+use super::nodes::{call, hold_all, late, name, pair, until};
 
 #[tokio::test]
 async fn concurrent_rpcs_each_get_their_own_reply() {
@@ -62,7 +63,7 @@ async fn slow_rpc_times_out_without_affecting_other_rpcs_on_the_link() {
 async fn calls_beyond_the_in_flight_limit_fail_as_busy_at_once() {
     let (a, handler, _served) = pair().await;
     let mut calls = hold_all(&a, &handler).await;
-    let refused = at_once(call(&a, b"more"));
+    let refused = call(&a, b"more").now_or_never();
     assert_eq!(refused, Some(Err(PeerError::Busy { node: name("b") })));
     handler.go.notify_waiters();
     while let Some(call) = calls.join_next().await {

@@ -1,20 +1,17 @@
-//! Peers that exit, stall or send invalid data.
+//! Peers that exit, stop reading or send invalid data. `sim/silence.rs` tests the timeouts.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use vnode_cluster::link::SILENCE_MAX;
-use vnode_cluster::peers::{PeerError, Peers};
+use vnode_cluster::peers::PeerError;
 use vnode_cluster::wire::{self, BODY_BYTES_MAX, Message};
 
 use super::nodes::{
-    CLUSTER, MockHandler, a_and_listener, at_once, call, frame, late, name, pair, peers, peers_in,
-    serve_at, until, welcome,
+    CLUSTER, MockHandler, a_and_listener, call, frame, late, name, pair, peers, peers_in, serve_at,
+    until, welcome,
 };
 
 #[tokio::test]
@@ -53,44 +50,6 @@ async fn peer_that_closes_a_long_lived_link_is_reported_as_having_probably_exite
     drop(served);
     let reported = tokio::time::timeout_at(late(), gone.recv()).await.unwrap();
     assert_eq!(reported, Some(name("b")));
-}
-
-#[tokio::test]
-async fn stalled_peer_does_not_delay_calls_to_other_peers() {
-    let (a, _desk, _served) = pair().await;
-    // Simulate a stalled peer: the kernel accepts its connections, but no task reads from them.
-    let stopped = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    a.set_address(&name("s"), &stopped.local_addr().unwrap().to_string());
-    let stalled = name("s");
-    let mut to_stalled = pin!(a.call(&stalled, Vec::new(), late()));
-    assert_eq!(at_once(&mut to_stalled), None);
-    assert_eq!(call(&a, b"other").await, Ok(b"other".to_vec()));
-    assert_eq!(at_once(&mut to_stalled), None);
-    let refused = to_stalled.await;
-    assert!(
-        matches!(refused, Err(PeerError::Unreachable { .. })),
-        "{refused:?}"
-    );
-    until_unreachable_at_once(&a, "s").await;
-}
-
-async fn until_unreachable_at_once(peers: &Peers, node: &str) {
-    until("calls to the peer fail without waiting", async || {
-        let called = at_once(peers.call(&name(node), Vec::new(), late()));
-        matches!(called, Some(Err(PeerError::Unreachable { .. })))
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn established_link_is_closed_when_the_peer_stops_responding() {
-    let (a, listener) = a_and_listener().await;
-    let begin = Instant::now();
-    let (lost, _silent) = tokio::join!(call(&a, b""), welcome(&listener));
-    assert!(matches!(lost, Err(PeerError::Lost { .. })), "{lost:?}");
-    let seen = begin.elapsed();
-    assert!(seen >= SILENCE_MAX, "{seen:?}");
-    until_unreachable_at_once(&a, "b").await;
 }
 
 #[tokio::test]

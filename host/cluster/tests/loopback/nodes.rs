@@ -1,10 +1,8 @@
 //! Test helpers: the links of two nodes, a and b, a mock request handler, and polling.
 
 use std::future::Future;
-use std::pin::pin;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use rand::SeedableRng;
@@ -29,14 +27,6 @@ pub(super) fn name(text: &str) -> NodeName {
 /// A deadline that only a failing test reaches, however busy the machine is.
 pub(super) fn late() -> Instant {
     Instant::now() + Duration::from_secs(60)
-}
-
-/// The output of `future`, if it is ready when it is first polled.
-pub(super) fn at_once<T>(future: impl Future<Output = T>) -> Option<T> {
-    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(output) => Some(output),
-        Poll::Pending => None,
-    }
 }
 
 pub(super) async fn until<F: Future<Output = bool>>(what: &str, mut check: impl FnMut() -> F) {

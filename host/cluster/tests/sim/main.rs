@@ -22,6 +22,7 @@ mod recoveries;
 mod restores;
 mod same;
 mod scenarios;
+mod silence;
 mod storm;
 mod vnodes;
 mod world;
