@@ -17,7 +17,7 @@ use vnode_ring::strong::{Group, Proposal};
 use vnode_ring::{MapChange, PartitionId, Role, View};
 use vnode_runtime::peer::rpc::{self, messages::HasApplied};
 use vnode_runtime::replication::anti_entropy::Pair;
-use vnode_runtime::replication::replicas::To;
+use vnode_runtime::replication::replicas::{To, without_restart};
 use vnode_runtime::replication::state::Survey;
 use vnode_runtime::{Runtime, join_all};
 
@@ -160,7 +160,8 @@ async fn regather(runtime: &Runtime, view: &View, service: &Arc<Service>) -> Res
                 .map(move |partition| To::Vnode(node, partition, Role::Fallback))
         });
         let target = To::Vnode(name, range, Role::Fallback);
-        gather(runtime, service, range, sources.collect(), target)
+        let gathered = gather(runtime, service, range, sources.collect(), target);
+        without_restart(runtime, name, gathered)
             .await
             .map_err(|failure| failure.to_string())?;
         let event = MapChange::Reconfigured(vec![Proposal {

@@ -314,6 +314,7 @@ impl HandoffManager {
                 .chain([manifest_sent])
                 .collect::<Result<(), Failure>>()
         };
+        let rest = replicas::without_restart(&self.runtime, to, rest);
         let failed = match tokio::time::timeout(FINAL_SYNC_TIMEOUT, rest).await {
             Ok(Ok(())) => return true,
             Ok(Err(failure)) => failure.to_string(),

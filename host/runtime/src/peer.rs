@@ -12,6 +12,7 @@ pub mod health;
 pub mod inbound;
 pub mod net;
 pub(crate) mod outbound;
+pub(crate) mod restarts;
 pub mod rpc;
 
 use vnode_ring::{NodeName, View};

@@ -138,11 +138,13 @@ impl RangeSync<'_> {
 
     async fn copy(&self, view: &View, source: Holder, replica: Holder) -> Result<Answer, Failure> {
         let (runtime, service, range) = (self.runtime, self.service, self.range);
-        // Name the node, so that no fallback answers for an owner.
-        let vnode = |holder: Holder| {
-            let node = view.nodes().get(usize::from(holder.node));
-            To::Vnode(node.unwrap_or(view.me()), holder.partition, holder.role)
+        let node = |holder: Holder| {
+            view.nodes()
+                .get(usize::from(holder.node))
+                .unwrap_or(view.me())
         };
+        // Name the node, so that no fallback answers for an owner.
+        let vnode = |holder: Holder| To::Vnode(node(holder), holder.partition, holder.role);
         let push = async |from: Holder, to: Holder| {
             let (first, other) = (vnode(from), vnode(to));
             let pair = Pair {
@@ -166,8 +168,11 @@ impl RangeSync<'_> {
                 push(replica, source).await.map(|()| Answer::Applied)
             }
             Access::Write => {
-                push(source, replica).await?;
-                self.await_commits(vnode(replica)).await
+                let copy = async {
+                    push(source, replica).await?;
+                    self.await_commits(vnode(replica)).await
+                };
+                replicas::without_restart(runtime, node(replica), copy).await
             }
         }
     }
