@@ -10,8 +10,9 @@ use tests::resp::Reply;
 use tokio::time::{sleep, timeout};
 use vnode_ring::{NodeName, PartitionId, Role};
 use vnode_runtime::Runtime;
+use vnode_runtime::peer::restarts::without_restart;
 use vnode_runtime::replication::anti_entropy::{Pair, Push};
-use vnode_runtime::replication::replicas::{To, merge_durably, without_restart};
+use vnode_runtime::replication::replicas::{To, merge_durably};
 
 use crate::client::Connection;
 use crate::node::{COPIES, Served};

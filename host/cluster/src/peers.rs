@@ -211,6 +211,13 @@ impl Peers {
         self.peer(node).is_some_and(|peer| peer.is_broken())
     }
 
+    /// How often an open link to the node has ended. The count rises before the next link opens.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn disconnections(&self, node: &NodeName) -> u64 {
+        self.peer(node).map_or(0, |peer| peer.disconnections())
+    }
+
     /// The longest round-trip time of the open links.
     pub(crate) fn longest_round_trip(&self) -> Duration {
         let known = self.known.lock();

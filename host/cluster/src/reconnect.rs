@@ -5,7 +5,7 @@
 //! is known to be broken, and calls fail at once.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use rand::RngExt;
@@ -38,6 +38,8 @@ pub(super) struct Peer {
     /// Signals that the link is needed for the first time, or that the backoff should be skipped.
     dial_now: Notify,
     is_down: AtomicBool,
+    /// How often an open link has ended.
+    disconnections: AtomicU64,
 }
 
 #[derive(Clone)]
@@ -59,6 +61,7 @@ impl Peer {
             state: watch::Sender::new(State::Unused),
             dial_now: Notify::new(),
             is_down: AtomicBool::new(false),
+            disconnections: AtomicU64::new(0),
         }
     }
 
@@ -102,6 +105,10 @@ impl Peer {
             State::Open(link) => Some(Arc::clone(link)),
             State::Unused | State::Dialling | State::Broken(_) => None,
         }
+    }
+
+    pub(super) fn disconnections(&self) -> u64 {
+        self.disconnections.load(Ordering::Relaxed)
     }
 
     pub(super) fn is_broken(&self) -> bool {
@@ -183,6 +190,7 @@ impl ReconnectLoop {
                         ended = link.ended() => Some(ended),
                         _ = moved.changed() => None,
                     };
+                    self.peer.disconnections.fetch_add(1, Ordering::Relaxed);
                     let was_steady = since.elapsed() >= STEADY_AFTER;
                     failures = if was_steady { 0 } else { failures };
                     if was_steady && is_broken_off(ended.as_ref()) {

@@ -15,9 +15,10 @@ use vnode_cluster::worker::{self, Next, Round, Stop, Worker};
 use vnode_ring::service::{Mode, ServiceEvent};
 use vnode_ring::strong::{Group, Proposal};
 use vnode_ring::{MapChange, PartitionId, Role, View};
+use vnode_runtime::peer::restarts::without_restart;
 use vnode_runtime::peer::rpc::{self, messages::HasApplied};
 use vnode_runtime::replication::anti_entropy::Pair;
-use vnode_runtime::replication::replicas::{To, without_restart};
+use vnode_runtime::replication::replicas::To;
 use vnode_runtime::replication::state::Survey;
 use vnode_runtime::{Runtime, join_all};
 

@@ -20,6 +20,7 @@ use vnode::service::Service;
 use vnode_cluster::failpoint;
 use vnode_cluster::worker::{self, Next, Round, Subtasks, Worker};
 use vnode_ring::{NodeName, PartitionId, Role, View};
+use vnode_runtime::peer::restarts::without_restart;
 use vnode_runtime::peer::rpc;
 use vnode_runtime::replication::anti_entropy::Pair;
 use vnode_runtime::replication::replicas::{self, To};
@@ -314,7 +315,7 @@ impl HandoffManager {
                 .chain([manifest_sent])
                 .collect::<Result<(), Failure>>()
         };
-        let rest = replicas::without_restart(&self.runtime, to, rest);
+        let rest = without_restart(&self.runtime, to, rest);
         let failed = match tokio::time::timeout(FINAL_SYNC_TIMEOUT, rest).await {
             Ok(Ok(())) => return true,
             Ok(Err(failure)) => failure.to_string(),

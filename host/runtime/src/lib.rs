@@ -123,8 +123,6 @@ pub struct Runtime {
     pub cluster: Arc<Cluster>,
     /// The storage engine.
     pub engine: Arc<Engine>,
-    /// How often each peer has restarted.
-    pub(crate) restarts: peer::restarts::Restarts,
 }
 
 impl Runtime {
@@ -153,7 +151,6 @@ impl Runtime {
             clock: Clock::new(stamps.clock),
             peer_health: PeerHealth::new(Arc::clone(&engine)),
             repairs: RepairMetrics::default(),
-            restarts: peer::restarts::Restarts::default(),
             pubsub: pubsub::PubSub::default(),
             keyspace: keyspace::Keyspace::default(),
             observations: observe::Observations::new(executors),

@@ -12,7 +12,8 @@ pub mod health;
 pub mod inbound;
 pub mod net;
 pub(crate) mod outbound;
-pub(crate) mod restarts;
+#[doc(hidden)]
+pub mod restarts;
 pub mod rpc;
 
 use vnode_ring::{NodeName, View};

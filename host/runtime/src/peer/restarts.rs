@@ -1,38 +1,52 @@
-//! Counts the restarts of peers.
+//! Detects that a peer may have restarted during an operation of several requests.
 //!
-//! Each start of a node has a random run id, which is part of its
-//! [lineage](crate::replication::lineage). Lineages are exchanged before a data link is used, so a
-//! restart is counted before the new process answers its first request.
+//! A peer that crashes can lose rows that it has acknowledged, and its next process still confirms
+//! that all its data is on disk. A data link is used only after an RPC on the control link has
+//! [cleared](crate::replication::lineage) it. So this node sees its control link to the old process
+//! close before it gets any answer from the new one.
 
-use std::collections::BTreeMap;
-
-use parking_lot::Mutex;
+use vnode::failure::Failure;
 use vnode_ring::NodeName;
 
-/// The restarts of each peer since this node first heard from it.
-#[derive(Default)]
-pub(crate) struct Restarts {
-    peers: Mutex<BTreeMap<NodeName, Seen>>,
+use crate::Runtime;
+
+/// Watches one node from the moment of its creation.
+pub(crate) struct RestartWatch {
+    node: NodeName,
+    disconnections: u64,
 }
 
-struct Seen {
-    run: u64,
-    restarts: u64,
-}
-
-impl Restarts {
-    /// Records the run id that a peer has just reported.
-    pub(crate) fn record(&self, peer: &NodeName, run: u64) {
-        let mut peers = self.peers.lock();
-        let seen = peers
-            .entry(peer.clone())
-            .or_insert(Seen { run, restarts: 0 });
-        if std::mem::replace(&mut seen.run, run) != run {
-            seen.restarts += 1;
+impl RestartWatch {
+    pub(crate) fn new(runtime: &Runtime, node: &NodeName) -> RestartWatch {
+        RestartWatch {
+            node: node.clone(),
+            disconnections: runtime.cluster.peers().disconnections(node),
         }
     }
 
-    pub(crate) fn of(&self, peer: &NodeName) -> u64 {
-        self.peers.lock().get(peer).map_or(0, |seen| seen.restarts)
+    pub(crate) fn node(&self) -> &NodeName {
+        &self.node
     }
+
+    /// Fails if the node may have restarted.
+    pub(crate) fn check(&self, runtime: &Runtime) -> Result<(), Failure> {
+        match runtime.cluster.peers().disconnections(&self.node) == self.disconnections {
+            true => Ok(()),
+            false => Err(Failure::PeerGone {
+                node: self.node.to_string(),
+            }),
+        }
+    }
+}
+
+/// Runs `copy`, which sends rows to `receiver` and then waits until they are on its disk. Fails if
+/// the receiver may have restarted meanwhile.
+pub async fn without_restart<T>(
+    runtime: &Runtime,
+    receiver: &NodeName,
+    copy: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let watch = RestartWatch::new(runtime, receiver);
+    let copied = copy.await?;
+    watch.check(runtime).map(|()| copied)
 }

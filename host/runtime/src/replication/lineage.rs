@@ -193,9 +193,6 @@ fn compare(runtime: &Runtime, peer: &NodeName, theirs: Option<&Summary>) {
         runtime
             .replica_state
             .compare(theirs.member, &theirs.lineage, started_ms);
-        if let Some(run) = theirs.lineage.run() {
-            runtime.restarts.record(peer, run);
-        }
     }
     let has_hints = theirs.is_some_and(|theirs| is_hinted(runtime, theirs));
     runtime.replica_state.heard_from(peer, has_hints);

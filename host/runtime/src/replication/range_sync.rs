@@ -15,6 +15,7 @@ use vnode_ring::{Holder, NodeName, PartitionId, View};
 use vnode_store::RowKey;
 
 use crate::Runtime;
+use crate::peer::restarts::without_restart;
 use crate::replication::anti_entropy::Pair;
 use crate::replication::quorum::{describe_replica, missed_quorum, why_unreachable};
 use crate::replication::replicas::{self, To};
@@ -172,7 +173,7 @@ impl RangeSync<'_> {
                     push(source, replica).await?;
                     self.await_commits(vnode(replica)).await
                 };
-                replicas::without_restart(runtime, node(replica), copy).await
+                without_restart(runtime, node(replica), copy).await
             }
         }
     }

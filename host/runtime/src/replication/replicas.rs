@@ -187,25 +187,6 @@ pub async fn confirm(
     send(runtime, service, range, of, work, words, Demand::OnDisk).await
 }
 
-/// Runs `copy`, which sends rows to `receiver` and then waits until they are on its disk. Fails if
-/// the receiver has restarted meanwhile: it may have lost rows that it had acknowledged, and the
-/// new process would still confirm that all its data is on disk.
-#[doc(hidden)]
-pub async fn without_restart<T>(
-    runtime: &Runtime,
-    receiver: &NodeName,
-    copy: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
-    let before = runtime.restarts.of(receiver);
-    let copied = copy.await?;
-    match runtime.restarts.of(receiver) == before {
-        true => Ok(copied),
-        false => Err(Failure::PeerGone {
-            node: receiver.to_string(),
-        }),
-    }
-}
-
 /// Reads a page of a local vnode's rows from the cursor `place`. Returns the rows, packed as in a
 /// [`Batch`](vnode_store::Batch), and the next cursor, which is empty after the last page.
 pub async fn local_rows(

@@ -31,6 +31,7 @@ use self::quorums::Quorums;
 use self::serve::local_page;
 pub use self::serve::{answer_page, serve_page};
 use crate::Runtime;
+use crate::peer::restarts::RestartWatch;
 use crate::replication::range_sync::{Access, MOVES_WITHIN, RETRY_EVERY};
 use crate::replication::replicas;
 use crate::router::aggregation::Aggregation;
@@ -402,6 +403,7 @@ fn pages(
             until,
             quorums,
             has_read_quorum: false,
+            source: None,
         };
         let first = reader
             .runtime
@@ -478,6 +480,7 @@ async fn scan_page(
             until: Some(until),
             quorums,
             has_read_quorum: false,
+            source: None,
         };
         let mut position = (next > first).then(|| next.to_be_bytes().to_vec());
         next = last.wrapping_add(1);
@@ -554,6 +557,8 @@ struct Reader<'a> {
     quorums: Quorums,
     /// Whether `covered` has been synchronized with a strict read quorum, if there is one.
     has_read_quorum: bool,
+    /// Watches the node of `covered` since its first page, if a strict write quorum follows.
+    source: Option<RestartWatch>,
 }
 
 impl Reader<'_> {
@@ -606,7 +611,9 @@ impl Reader<'_> {
     async fn confirm(&self) -> Result<(), Failure> {
         self.quorums
             .meet(self.runtime, &self.covered, Access::Write)
-            .await
+            .await?;
+        // If the source has lost the pages' rows in a crash, the quorum agrees without having them.
+        (self.source.as_ref()).map_or(Ok(()), |source| source.check(self.runtime))
     }
 
     /// Waits until the range has no intents, and keeps new ones out.
@@ -621,6 +628,10 @@ impl Reader<'_> {
         if !self.has_read_quorum {
             self.quorums.meet(runtime, covered, Access::Read).await?;
             self.has_read_quorum = true;
+        }
+        let is_watched = self.source.as_ref().map(RestartWatch::node) == Some(&covered.node);
+        if (cursor.is_none() || !is_watched) && self.quorums.confirms(runtime, covered) {
+            self.source = Some(RestartWatch::new(runtime, &covered.node));
         }
         let command = (self.command.clone(), self.quorums.of_pages());
         let vnode = (self.target.service, covered.partition);

@@ -60,11 +60,6 @@ impl Lineage {
         self.history.push_back(Checkpoint { run, step: 0 });
     }
 
-    /// The id of the node's current run.
-    pub(crate) fn run(&self) -> Option<u64> {
-        self.history.back().map(|latest| latest.run)
-    }
-
     /// Adds a checkpoint to the store's history. A store that is later restored from an earlier
     /// copy lacks this checkpoint, and can therefore be detected.
     pub(crate) fn checkpoint(&mut self) {

@@ -87,6 +87,11 @@ impl Quorums {
         }
     }
 
+    /// Whether a write to `source` is confirmed after its last page.
+    pub(super) fn confirms(&self, runtime: &Runtime, source: &Covered) -> bool {
+        self.strict(runtime, source, Access::Write).is_some()
+    }
+
     /// `None` if the service is strong, or the quorum is no more than its plain `r` or `w`.
     fn strict<'a>(
         &self,
