@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::time::{Instant, sleep};
-use vnode_cluster::hello::{HELLO_TIMEOUT, Me};
+use vnode_cluster::hello::{DIAL_TIMEOUT, Me};
 use vnode_cluster::link::SILENCE_MAX;
 use vnode_cluster::net::TcpListener;
 use vnode_cluster::peers::{Handlers, PeerError, Peers};
@@ -103,7 +103,7 @@ fn stalled_peer_does_not_delay_calls_to_other_peers() {
             matches!(refused, Err(PeerError::Unreachable { .. })),
             "{refused:?}"
         );
-        assert!(waited.abs_diff(HELLO_TIMEOUT) < SLACK, "{waited:?}");
+        assert!(waited.abs_diff(DIAL_TIMEOUT) < SLACK, "{waited:?}");
         assert_calls_fail_at_once(a, "stalled").await;
     });
 }
