@@ -18,6 +18,7 @@ mod book;
 mod client;
 mod copies;
 mod couriers;
+mod coverage;
 mod damage;
 mod deaths;
 mod deploys;

@@ -21,6 +21,8 @@ use vnode_ring::NodeName;
 
 use super::hello::{self, Me};
 use super::link::{self, CallError, Ended, MessageHandler, RequestHandler};
+#[doc(hidden)]
+pub use super::reconnect::Disconnections;
 use super::reconnect::{self, Peer};
 use super::wire::{Hello, Purpose};
 use crate::net::{TcpListener, TcpStream};
@@ -109,6 +111,8 @@ pub type Doors = Handlers;
 pub struct Peers {
     me: Arc<Me>,
     known: Mutex<BTreeMap<NodeName, Known>>,
+    /// Also has the nodes that were removed, so that a count never falls.
+    disconnections: Mutex<BTreeMap<NodeName, Disconnections>>,
     rng: Mutex<SmallRng>,
     gone: mpsc::Sender<NodeName>,
     opened: Arc<Notify>,
@@ -143,6 +147,7 @@ impl Peers {
         let peers = Peers {
             me,
             known: Mutex::default(),
+            disconnections: Mutex::default(),
             rng: Mutex::new(rng),
             gone,
             opened: Arc::default(),
@@ -167,7 +172,7 @@ impl Peers {
             old.peer.move_to(address);
             return;
         }
-        let peer = Arc::new(Peer::new(node.clone(), address));
+        let peer = Arc::new(Peer::new(node.clone(), address, self.disconnections(node)));
         let rng = SmallRng::seed_from_u64(self.rng.lock().random());
         let reconnect_loop = reconnect::maintain(
             Arc::clone(&self.me),
@@ -211,11 +216,12 @@ impl Peers {
         self.peer(node).is_some_and(|peer| peer.is_broken())
     }
 
-    /// How often an open link to the node has ended. The count rises before the next link opens.
+    /// Counts the ends of the link to the node, including the node's removal.
     #[doc(hidden)]
     #[must_use]
-    pub fn disconnections(&self, node: &NodeName) -> u64 {
-        self.peer(node).map_or(0, |peer| peer.disconnections())
+    pub fn disconnections(&self, node: &NodeName) -> Disconnections {
+        let mut counts = self.disconnections.lock();
+        counts.entry(node.clone()).or_default().clone()
     }
 
     /// The longest round-trip time of the open links.

@@ -30,6 +30,24 @@ const STEADY_AFTER: Duration = Duration::from_secs(1);
 /// still be starting or joining.
 const FIRST_LINK_GRACE: Duration = Duration::from_secs(5);
 
+/// Counts how often the link to a node has ended. The count rises before the next link opens.
+/// Clones share the count.
+#[derive(Clone, Debug, Default)]
+pub struct Disconnections(Arc<AtomicU64>);
+
+impl Disconnections {
+    /// The current count.
+    #[must_use]
+    pub fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Counts one more disconnection.
+    pub fn increment(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
 /// The state of one peer, shared by callers and by its reconnect loop.
 pub(super) struct Peer {
     name: NodeName,
@@ -38,8 +56,7 @@ pub(super) struct Peer {
     /// Signals that the link is needed for the first time, or that the backoff should be skipped.
     dial_now: Notify,
     is_down: AtomicBool,
-    /// How often an open link has ended.
-    disconnections: AtomicU64,
+    disconnections: Disconnections,
 }
 
 #[derive(Clone)]
@@ -54,14 +71,14 @@ enum State {
 }
 
 impl Peer {
-    pub(super) fn new(name: NodeName, address: &str) -> Peer {
+    pub(super) fn new(name: NodeName, address: &str, disconnections: Disconnections) -> Peer {
         Peer {
             name,
             address: watch::Sender::new(address.to_owned()),
             state: watch::Sender::new(State::Unused),
             dial_now: Notify::new(),
             is_down: AtomicBool::new(false),
-            disconnections: AtomicU64::new(0),
+            disconnections,
         }
     }
 
@@ -96,6 +113,7 @@ impl Peer {
 
     /// Closes the link permanently, after its reconnect loop has stopped.
     pub(super) fn close(&self, why: &str) {
+        self.disconnections.increment();
         self.state.send_replace(State::Broken(why.into()));
     }
 
@@ -105,10 +123,6 @@ impl Peer {
             State::Open(link) => Some(Arc::clone(link)),
             State::Unused | State::Dialling | State::Broken(_) => None,
         }
-    }
-
-    pub(super) fn disconnections(&self) -> u64 {
-        self.disconnections.load(Ordering::Relaxed)
     }
 
     pub(super) fn is_broken(&self) -> bool {
@@ -190,7 +204,7 @@ impl ReconnectLoop {
                         ended = link.ended() => Some(ended),
                         _ = moved.changed() => None,
                     };
-                    self.peer.disconnections.fetch_add(1, Ordering::Relaxed);
+                    self.peer.disconnections.increment();
                     let was_steady = since.elapsed() >= STEADY_AFTER;
                     failures = if was_steady { 0 } else { failures };
                     if was_steady && is_broken_off(ended.as_ref()) {

@@ -108,7 +108,7 @@ pub enum Failure {
     )]
     Resized,
     /// The node that was running the command disconnected.
-    #[error("{node} disconnected before it replied; the command may have been executed")]
+    #[error("{node} disconnected during the command; the command may have been executed")]
     PeerGone {
         /// The node.
         node: String,

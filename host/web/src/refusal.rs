@@ -345,7 +345,7 @@ mod tests {
                 "5s (request_timeout)",
             ),
             (
-                "a@10.0.0.1 disconnected before it replied".into(),
+                "a@10.0.0.1 disconnected during the command".into(),
                 "timed out",
             ),
         ] {

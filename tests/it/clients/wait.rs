@@ -69,6 +69,28 @@ fn the_wait_command_counts_replicas_after_the_coordinating_replica_dies() {
 }
 
 #[test]
+fn the_wait_command_reports_a_write_whose_only_known_copy_was_on_a_restarted_node() {
+    let mut cluster = Cluster::of(3, MEMORY);
+    let [mut single, mut double] = [(); 2].map(|()| cluster.node(1).client());
+    let key = key_on(&mut single, "kv", led_by(3));
+    let write = format!("VNODE.WITH W 1 -- SET {key} v");
+    assert_eq!(single.run(&write), Reply::ok());
+    assert_eq!(double.call(&["SET", &key, "v"]), Reply::ok());
+    take_down(&mut cluster, 3);
+    cluster.restart(3);
+    cluster.agree();
+
+    let error = single.run("WAIT 1 0").text();
+    assert!(
+        error.starts_with("TIMEOUT") && error.contains("may be lost"),
+        "{error}"
+    );
+    assert!(double.run("WAIT 1 0").int() >= 1);
+    assert_eq!(single.run(&write), Reply::ok());
+    assert!(single.run("WAIT 1 0").int() >= 1);
+}
+
+#[test]
 fn wait_command_returns_even_if_other_clients_keep_writing_the_same_key() {
     let cluster = Cluster::of(3, MEMORY);
     let (mut client, mut other) = (cluster.node(1).client(), cluster.node(2).client());

@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use vnode::args::CommandArgs;
 use vnode::request::Consistency;
+use vnode_protocol::fault::{Code, Fault};
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::write;
-use vnode_ring::PartitionId;
+use vnode_ring::{NodeName, PartitionId};
 
 use crate::client::Task;
 use crate::peer::net;
 use crate::router::options::WithOptions;
+use crate::router::reply;
 
 /// How often a blocked `WAIT` checks whether its client is gone or the node drains.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -30,7 +32,7 @@ impl Task {
         {
             let writes = &mut self.connection.state.borrow_mut().writes;
             writes.add(
-                executor.routes().view(),
+                (&self.runtime, executor.routes().view()),
                 (service, range),
                 origin,
                 consistency,
@@ -53,7 +55,7 @@ impl Task {
         let size = command_table.ring_size();
         if spec.covers() {
             for range in size.partitions() {
-                self.note_write(*target, range, &usual);
+                self.note_write(*target, range, &consistency);
             }
         }
         for key in command_table.keys(*target, spec, words) {
@@ -89,8 +91,12 @@ impl Task {
             replicas = writes.replicas(&self.runtime);
         }
         let mut state = self.connection.state.borrow_mut();
-        state.writes = writes;
         state.session.replicas = u8::try_from(replicas).unwrap_or(u8::MAX);
+        if let Some(node) = writes.lost_by() {
+            // The connection starts over without writes, as it would if this node had restarted.
+            return lost_writes(node);
+        }
+        state.writes = writes;
         let mut reply = Vec::new();
         write::count(&mut reply, replicas);
         reply
@@ -110,4 +116,13 @@ impl Task {
             }
         }
     }
+}
+
+/// The reply of `WAIT` if `node` may have restarted while it had the only copy of a write.
+fn lost_writes(node: &NodeName) -> Vec<u8> {
+    let why = format!(
+        "{node} disconnected before a write of this connection was known to be on another node, \
+         so that write may be lost; check or repeat the writes since the last successful WAIT"
+    );
+    reply::encode(&Fault::new(Code::Timeout, why).into())
 }

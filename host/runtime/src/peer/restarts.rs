@@ -6,21 +6,29 @@
 //! close before it gets any answer from the new one.
 
 use vnode::failure::Failure;
+use vnode_cluster::peers::Disconnections;
 use vnode_ring::NodeName;
 
 use crate::Runtime;
 
-/// Watches one node from the moment of its creation.
+/// Detects whether a node may have restarted since the watch was created.
+#[derive(Clone, Debug)]
 pub(crate) struct RestartWatch {
     node: NodeName,
-    disconnections: u64,
+    disconnections: Disconnections,
+    initial: u64,
 }
 
 impl RestartWatch {
     pub(crate) fn new(runtime: &Runtime, node: &NodeName) -> RestartWatch {
+        RestartWatch::of(node.clone(), runtime.cluster.peers().disconnections(node))
+    }
+
+    pub(crate) fn of(node: NodeName, disconnections: Disconnections) -> RestartWatch {
         RestartWatch {
-            node: node.clone(),
-            disconnections: runtime.cluster.peers().disconnections(node),
+            node,
+            initial: disconnections.get(),
+            disconnections,
         }
     }
 
@@ -28,11 +36,15 @@ impl RestartWatch {
         &self.node
     }
 
+    pub(crate) fn may_have_restarted(&self) -> bool {
+        self.disconnections.get() != self.initial
+    }
+
     /// Fails if the node may have restarted.
-    pub(crate) fn check(&self, runtime: &Runtime) -> Result<(), Failure> {
-        match runtime.cluster.peers().disconnections(&self.node) == self.disconnections {
-            true => Ok(()),
-            false => Err(Failure::PeerGone {
+    pub(crate) fn check(&self) -> Result<(), Failure> {
+        match self.may_have_restarted() {
+            false => Ok(()),
+            true => Err(Failure::PeerGone {
                 node: self.node.to_string(),
             }),
         }
@@ -48,5 +60,5 @@ pub async fn without_restart<T>(
 ) -> Result<T, Failure> {
     let watch = RestartWatch::new(runtime, receiver);
     let copied = copy.await?;
-    watch.check(runtime).map(|()| copied)
+    watch.check().map(|()| copied)
 }

@@ -3,7 +3,8 @@
 //! A write records only its range and the vnode that runs it. `WAIT` then runs an anti-entropy
 //! exchange between that vnode and each other owner of the range. After an exchange, the owner has
 //! every row that the vnode had when the exchange began. This holds whichever keys the guest wrote,
-//! and whatever other clients write meanwhile.
+//! and whatever other clients write meanwhile. A node that restarts may have lost the rows, so the
+//! nodes that ran the writes are watched until a `WAIT` has succeeded.
 
 mod range;
 
@@ -15,8 +16,9 @@ use std::time::Duration;
 
 use vnode::request::Consistency;
 use vnode::service::Service;
-use vnode_ring::{Holder, PartitionId, RingSize, Role, View};
+use vnode_ring::{Holder, NodeName, PartitionId, RingSize, Role, View};
 
+use crate::peer::restarts::RestartWatch;
 use crate::replication::anti_entropy::Pair;
 use crate::replication::replicas::To;
 use crate::replication::wait::range::{Origin, RangeWrites};
@@ -42,7 +44,7 @@ impl WriteSet {
     /// Records a write that will run on the vnode `origin`.
     pub(crate) fn add(
         &mut self,
-        view: &View,
+        (runtime, view): (&Runtime, &View),
         (service, range): (&Service, PartitionId),
         origin: Holder,
         consistency: &Consistency,
@@ -60,16 +62,28 @@ impl WriteSet {
             return;
         }
         let holders = view.holders(range, consistency.n.into()).iter();
-        let fallbacks = holders.filter(|holder| !holder.is_primary()).count();
+        let fallbacks = holders.clone().filter(|one| !one.is_primary()).count();
         let copies = usize::from(consistency.w).saturating_sub(fallbacks);
-        let origin = match (origin.role, view.nodes().get(usize::from(origin.node))) {
+        let copies = copies.max(consistency.pw.into());
+        let node = view.nodes().get(usize::from(origin.node));
+        let writes = self.ranges.entry((service.index, range)).or_default();
+        writes.follow_restarts();
+        // A restart of this node closes the connection, so only other nodes are watched.
+        if let Some(node) = node.filter(|_| !view.is_here(&origin)) {
+            // A write quorum counts distinct nodes, so a second copy is on another node.
+            writes.watch(node, copies < 2, || {
+                let owned = holders.filter(|one| one.node == origin.node && one.is_primary());
+                let partitions = owned.map(|one| one.partition).collect();
+                (RestartWatch::new(runtime, node), partitions)
+            });
+        }
+        let origin = match (origin.role, node) {
             (Role::Fallback, Some(node)) => {
                 Origin::Fallback(Box::new((node.clone(), origin.partition)))
             }
             _ => Origin::Owner(origin.partition),
         };
-        let writes = self.ranges.entry((service.index, range)).or_default();
-        writes.add(origin, copies.max(consistency.pw.into()));
+        writes.add(origin, copies);
     }
 
     /// Whether there are no replicas to wait for: the connection has made no replicated write, or
@@ -100,13 +114,20 @@ impl WriteSet {
         nodes.unwrap_or(0).saturating_sub(1)
     }
 
-    /// Replicates the writes until [`Self::replicas`] is at least `wanted`. Cancelling the future
-    /// does not lose the progress made.
+    /// A node that may have restarted while it had the only copy of a write, as of the last call
+    /// of [`Self::replicas`].
+    pub(crate) fn lost_by(&self) -> Option<&NodeName> {
+        let lost_by = self.ranges.values().find_map(RangeWrites::lost_by);
+        lost_by.filter(|_| !self.unreplicated)
+    }
+
+    /// Replicates the writes until [`Self::replicas`] is at least `wanted`, or one of them may be
+    /// lost. Cancelling the future does not lose the progress made.
     pub(crate) async fn replicate(&mut self, runtime: &Runtime, wanted: usize) {
         let mut reached = self.replicas(runtime);
         // Raise the required replica count one step at a time. Otherwise a stalled replica would
         // keep the responsive replicas from being counted.
-        while reached < wanted {
+        while reached < wanted && self.lost_by().is_none() {
             let view = runtime.view();
             let mut behind = self
                 .ranges(runtime, &view)
@@ -122,6 +143,11 @@ impl WriteSet {
             }
             reached = self.replicas(runtime);
         }
+        if reached > 0 {
+            self.ranges
+                .values_mut()
+                .for_each(RangeWrites::stop_watching);
+        }
     }
 
     fn ranges<'a>(
@@ -132,6 +158,7 @@ impl WriteSet {
         self.follow_resize(view.ring().size());
         let ranges = self.ranges.iter_mut();
         ranges.filter_map(move |(&(service, range), writes)| {
+            writes.follow_restarts();
             let service = runtime.service_at(usize::from(service))?;
             let holders = view.holders(range, service.n()).iter().copied();
             let replicas = Replicas {
@@ -189,7 +216,7 @@ impl Replicas<'_> {
         let Some(source) = self.gather(writes).await else {
             return;
         };
-        writes.confirm(&source);
+        writes.confirm(&source, &self.up);
         let copy = async |owner| {
             self.exchange(self.vnode(&source)?, self.vnode(owner)?)
                 .await
@@ -200,7 +227,7 @@ impl Replicas<'_> {
             running.retain_mut(|(owner, exchange)| {
                 let polled = exchange.as_mut().poll(context);
                 if polled == Poll::Ready(Some(())) {
-                    writes.confirm(owner);
+                    writes.confirm(owner, &self.up);
                 }
                 polled.is_pending()
             });

@@ -592,13 +592,7 @@ impl Reader<'_> {
                         false => replica_for(self.runtime, self.target, range),
                     };
                     if let Some(covered) = next {
-                        if covered.partition != self.covered.partition {
-                            self.has_read_quorum = false;
-                            if place.is_some() {
-                                self.confirm().await?;
-                            }
-                        }
-                        self.covered = covered;
+                        self.switch_to(covered, place.is_some()).await?;
                     }
                 }
                 Ok(page) if page.next.is_none() => return self.confirm().await.map(|()| page),
@@ -607,13 +601,34 @@ impl Reader<'_> {
         }
     }
 
+    /// Reads the following pages from `next`. `has_pages` says whether earlier pages may have run.
+    async fn switch_to(&mut self, next: Covered, has_pages: bool) -> Result<(), Failure> {
+        if next.partition != self.covered.partition {
+            self.has_read_quorum = false;
+            if has_pages {
+                self.confirm().await?;
+            }
+        } else if has_pages {
+            // A new owner of the partition has only the rows that the old owner still had, and
+            // the next page replaces the watch of the old owner.
+            self.check_source()?;
+        }
+        self.covered = next;
+        Ok(())
+    }
+
     /// Meets a strict write quorum for all pages so far. The last page of a range does so itself.
     async fn confirm(&self) -> Result<(), Failure> {
         self.quorums
             .meet(self.runtime, &self.covered, Access::Write)
             .await?;
         // If the source has lost the pages' rows in a crash, the quorum agrees without having them.
-        (self.source.as_ref()).map_or(Ok(()), |source| source.check(self.runtime))
+        self.check_source()
+    }
+
+    /// Fails if the node that ran the earlier pages may have restarted.
+    fn check_source(&self) -> Result<(), Failure> {
+        self.source.as_ref().map_or(Ok(()), RestartWatch::check)
     }
 
     /// Waits until the range has no intents, and keeps new ones out.

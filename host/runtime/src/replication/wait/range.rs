@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use smallvec::SmallVec;
 use vnode_ring::{Holder, NodeName, PartitionId};
 
+use crate::peer::restarts::RestartWatch;
+
 /// The vnode that ran a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
@@ -16,6 +18,19 @@ pub(crate) enum Origin {
     /// The vnode that ran the write is not part of the current ring, because the ring has been
     /// resized since.
     Unknown,
+    /// The node that ran the write may have restarted and lost it. That node owned these replicas,
+    /// and another node stored the write too.
+    Restarted(Box<[PartitionId]>),
+}
+
+/// Another node that has run writes.
+#[derive(Clone, Debug)]
+struct Coordinator {
+    watch: RestartWatch,
+    /// The replicas of the range that the node owned.
+    partitions: Box<[PartitionId]>,
+    /// Whether one of its writes may be on no other node.
+    has_only_copy: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -25,6 +40,10 @@ pub(crate) struct RangeWrites {
     origins: SmallVec<(Origin, usize), 1>,
     /// The partitions whose owners are known to have all of the connection's writes to this range.
     confirmed: SmallVec<PartitionId, 4>,
+    /// The nodes that have run writes since the last successful `WAIT`.
+    coordinators: Vec<Coordinator>,
+    /// A node that may have restarted while it had the only copy of a write.
+    lost_by: Option<NodeName>,
 }
 
 impl RangeWrites {
@@ -37,23 +56,88 @@ impl RangeWrites {
         }
     }
 
+    /// Watches `node`, which is about to run a write. If the node is not watched yet, `start`
+    /// returns a watch and the node's replicas of the range.
+    pub(crate) fn watch(
+        &mut self,
+        node: &NodeName,
+        has_only_copy: bool,
+        start: impl FnOnce() -> (RestartWatch, Box<[PartitionId]>),
+    ) {
+        let mut known = self.coordinators.iter_mut();
+        if let Some(known) = known.find(|one| one.watch.node() == node) {
+            known.has_only_copy |= has_only_copy;
+            return;
+        }
+        let (watch, partitions) = start();
+        self.coordinators.push(Coordinator {
+            watch,
+            partitions,
+            has_only_copy,
+        });
+    }
+
+    pub(crate) fn stop_watching(&mut self) {
+        self.coordinators.clear();
+    }
+
+    /// Stops relying on each watched node that may have restarted.
+    pub(crate) fn follow_restarts(&mut self) {
+        while let Some(at) = self.first_restarted() {
+            let restarted = self.coordinators.swap_remove(at);
+            if restarted.has_only_copy {
+                self.lost_by = Some(restarted.watch.node().clone());
+            }
+            self.add(Origin::Restarted(restarted.partitions), self.copies());
+        }
+    }
+
+    fn first_restarted(&self) -> Option<usize> {
+        let mut coordinators = self.coordinators.iter();
+        coordinators.position(|one| one.watch.may_have_restarted())
+    }
+
+    pub(crate) fn lost_by(&self) -> Option<&NodeName> {
+        self.lost_by.as_ref()
+    }
+
+    /// The number of owners that are guaranteed to have stored every write.
+    fn copies(&self) -> usize {
+        let copies = self.origins.iter().map(|(_, copies)| *copies);
+        copies.min().unwrap_or(0)
+    }
+
     /// Adds the writes in `earlier`, which were recorded for a range of the ring before it was
     /// resized.
     pub(crate) fn inherit(&mut self, earlier: &RangeWrites) {
         for (_, copies) in &earlier.origins {
             self.add(Origin::Unknown, *copies);
         }
+        for one in &earlier.coordinators {
+            let start = || (one.watch.clone(), Box::default());
+            self.watch(one.watch.node(), one.has_only_copy, start);
+        }
+        self.lost_by = self.lost_by.take().or_else(|| earlier.lost_by.clone());
     }
 
     /// Records that the replica `owner` has all of the connection's writes to this range.
-    pub(crate) fn confirm(&mut self, owner: &Holder) {
+    pub(crate) fn confirm(&mut self, owner: &Holder, up: &[Holder]) {
+        // An exchange with a node that has lost the writes proves nothing.
+        if self.first_restarted().is_some() {
+            return;
+        }
         if !self.is_confirmed(owner) {
             self.confirmed.push(owner.partition);
         }
-        let before = self.origins.drain(..).map(|(_, copies)| copies).min();
-        let copies = before.unwrap_or(0).max(self.confirmed.len());
+        let copies = self.copies().max(self.confirmed.len());
+        self.origins.clear();
         let first = self.confirmed.first().copied().unwrap_or(owner.partition);
         self.origins.push((Origin::Owner(first), copies));
+        if self.replicas(up) > 0 {
+            for coordinator in &mut self.coordinators {
+                coordinator.has_only_copy = false;
+            }
+        }
     }
 
     pub(crate) fn is_confirmed(&self, owner: &Holder) -> bool {
@@ -72,7 +156,7 @@ impl RangeWrites {
     pub(crate) fn fallbacks(&self) -> impl Iterator<Item = &(NodeName, PartitionId)> {
         self.origins.iter().filter_map(|(origin, _)| match origin {
             Origin::Fallback(fallback) => Some(&**fallback),
-            Origin::Owner(_) | Origin::Unknown => None,
+            Origin::Owner(_) | Origin::Unknown | Origin::Restarted(_) => None,
         })
     }
 
@@ -83,13 +167,21 @@ impl RangeWrites {
         if let Some(owner) = up.iter().find(|owner| self.is_confirmed(owner)) {
             return Some(vec![*owner]);
         }
-        let down = n.saturating_sub(up.len());
         let mut sources = Vec::new();
         for (origin, copies) in &self.origins {
+            let (down, copies) = match origin {
+                // Count only the owners and the copies on other nodes.
+                Origin::Restarted(partitions) => {
+                    let others = up.iter().filter(|one| !partitions.contains(&one.partition));
+                    let known = others.count() + partitions.len();
+                    (n.saturating_sub(known), copies.saturating_sub(1))
+                }
+                _ => (n.saturating_sub(up.len()), *copies),
+            };
             let is_origin = |owner: &&Holder| *origin == Origin::Owner(owner.partition);
             match up.iter().find(is_origin) {
                 Some(owner) => sources.push(*owner),
-                None if down == 0 || down < *copies => sources.extend(up),
+                None if down == 0 || down < copies => sources.extend(up),
                 None => return None,
             }
         }
@@ -101,6 +193,8 @@ impl RangeWrites {
 
 #[cfg(test)]
 mod tests {
+    use vnode_cluster::peers::Disconnections;
+
     use super::*;
 
     fn owners(nodes: [u16; 3]) -> [Holder; 3] {
@@ -123,11 +217,65 @@ mod tests {
         assert_eq!(writes.sources(&[b, c], 3), None);
     }
 
+    /// A write that `copies` owners store, and whose coordinator owns the replicas `owned`.
+    fn watched_write(owned: &[Holder], copies: usize) -> (RangeWrites, Disconnections) {
+        let (mut writes, link) = (RangeWrites::default(), Disconnections::default());
+        let node: NodeName = "n2".parse().unwrap();
+        writes.watch(&node, copies < 2, || {
+            let partitions = owned.iter().map(|one| one.partition).collect();
+            (RestartWatch::of(node.clone(), link.clone()), partitions)
+        });
+        writes.add(Origin::Owner(owned[0].partition), copies);
+        (writes, link)
+    }
+
+    #[test]
+    fn a_restart_may_lose_a_write_only_if_no_other_node_stored_it() {
+        for copies in [1, 2] {
+            let (mut writes, link) = watched_write(&owners([0, 1, 2])[..1], copies);
+            writes.follow_restarts();
+            assert_eq!(writes.lost_by(), None);
+            link.increment();
+            let mut resized = RangeWrites::default();
+            resized.inherit(&writes);
+            for mut writes in [writes, resized] {
+                writes.follow_restarts();
+                assert_eq!(writes.lost_by().is_some(), copies == 1);
+            }
+        }
+    }
+
+    #[test]
+    fn after_a_restart_of_its_coordinator_a_write_is_copied_from_the_other_owners() {
+        let [a, b, c] = owners([0, 1, 2]);
+        let (mut writes, link) = watched_write(&[a], 2);
+        link.increment();
+        writes.follow_restarts();
+        assert_eq!(writes.sources(&[a, b, c], 3), Some(vec![a, b, c]));
+        assert_eq!(writes.sources(&[b, c], 3), Some(vec![b, c]));
+        assert_eq!(writes.sources(&[a, c], 3), None);
+    }
+
+    #[test]
+    fn only_another_node_that_confirms_before_the_restart_keeps_a_write_safe() {
+        let all = owners([0, 0, 1]);
+        for confirmed_before in 0..=3 {
+            let (mut writes, link) = watched_write(&all[..2], 1);
+            let (before, after) = all.split_at(confirmed_before);
+            before.iter().for_each(|one| writes.confirm(one, &all));
+            link.increment();
+            after.iter().for_each(|one| writes.confirm(one, &all));
+            writes.follow_restarts();
+            assert_eq!(writes.replicas(&all), 0);
+            assert_eq!(writes.lost_by().is_none(), confirmed_before == 3);
+        }
+    }
+
     #[test]
     fn wait_command_counts_each_node_once_and_resets_its_replica_count_on_a_new_write() {
         let all = owners([0, 1, 0]);
         let mut writes = RangeWrites::default();
-        all.iter().for_each(|owner| writes.confirm(owner));
+        all.iter().for_each(|owner| writes.confirm(owner, &all));
         assert_eq!(writes.replicas(&all), 1);
         writes.add(Origin::Owner(all[0].partition), 2);
         assert_eq!(writes.replicas(&all), 0);
