@@ -110,6 +110,17 @@ fn await_share(first: &Node) {
     first.must(&["cluster", "wait"]);
 }
 
+/// Starts a cluster of two nodes in memory, and a third node, `a@test`, on `disk`.
+fn two_peers_and_a_node_on(disk: &SmallDisk) -> (Cluster, Node) {
+    let cluster = Cluster::of(2, &["--storage", "memory", "--ring-size", "8"]);
+    let address = cluster.node(1).http.to_string();
+    let guests = ["--vnode", "kv", "--vnode", "ping", "--vnode", "counter"];
+    let joins = ["--sync", "always", "--join", &address, "--auto-commit"];
+    let small = disk.node(&[&guests[..], &joins].concat()).start();
+    await_share(cluster.node(1));
+    (cluster, small)
+}
+
 fn is_full(node: &Node) -> bool {
     node.metric("vnode_storage_writable") == Some(0.0)
 }
@@ -271,13 +282,8 @@ fn peers_take_over_writes_from_a_node_with_a_full_disk_and_report_the_problem() 
         return;
     };
     let ballast = disk.add_ballast("ballast", 8 << 20);
-    let cluster = Cluster::of(2, &["--storage", "memory", "--ring-size", "8"]);
+    let (cluster, small) = two_peers_and_a_node_on(&disk);
     let first = cluster.node(1);
-    let address = first.http.to_string();
-    let guests = ["--vnode", "kv", "--vnode", "ping", "--vnode", "counter"];
-    let joins = ["--sync", "always", "--join", &address, "--auto-commit"];
-    let small = disk.node(&[&guests[..], &joins].concat()).start();
-    await_share(first);
     let (mut client, value) = (first.client(), noise());
     for n in 0.. {
         assert!(n < 1000, "the disk did not fill up");
@@ -327,6 +333,56 @@ fn peers_take_over_writes_from_a_node_with_a_full_disk_and_report_the_problem() 
             .all(is_healthy)
             .then_some(())
     });
+}
+
+#[test]
+fn the_wait_command_follows_a_write_that_a_node_with_a_full_disk_has_forwarded() {
+    let Some(disk) = SmallDisk::mount() else {
+        return;
+    };
+    let (mut cluster, small) = two_peers_and_a_node_on(&disk);
+    let (mut client, mut value) = (cluster.node(1).client(), noise());
+    let mut keys = (0..10_000).map(|n| format!("k{n}"));
+    // The full node is the key's first replica, `runner` its second, and `other` its third.
+    let with_replicas = |key: String| {
+        let replicas = client.call(&["VNODE.PREFLIST", &key]).items().into_iter();
+        let nodes: Vec<_> = replicas.map(|one| one.items()[1].text()).collect();
+        let fits = |(runner, other): &(usize, usize)| {
+            nodes.join(" ") == format!("a@test node{runner}@test node{other}@test")
+        };
+        Some((key, [(1, 2), (2, 1)].into_iter().find(fits)?))
+    };
+    let (key, (runner, other)) = keys.find_map(with_replicas).unwrap();
+    eventually("the disk to fill up", || {
+        disk.add_ballast(&keys.next().unwrap(), 20 << 20);
+        client.call(&["SET", &key, &value]);
+        is_full(&small).then_some(())
+    });
+
+    // The full node forwards a peer's write, and a write of its own client.
+    let mut clients = [cluster.node(other).client(), small.client()];
+    let mut write = |client: &mut Client| {
+        // The value grows, because a full store accepts a write that adds no data.
+        value.push_str(&"more".repeat(100));
+        let write = ["VNODE.WITH", "W", "1", "--", "SET", &key, &value];
+        assert_eq!(client.call(&write), Reply::ok());
+    };
+    for client in &mut clients {
+        write(client);
+        assert!(client.run("WAIT 1 0").int() >= 1);
+        write(client);
+    }
+    cluster.kill(runner);
+    for node in [cluster.node(other), &small] {
+        eventually("the killed node to be seen as down", || {
+            (tests::up(&node.json("/v1/cluster")).len() == 2).then_some(())
+        });
+    }
+    for client in &mut clients {
+        let error = client.run("WAIT 1 1000");
+        assert!(error.is_error("TIMEOUT"), "{error:?}");
+        assert!(error.text().contains(&format!("node{runner}")), "{error:?}");
+    }
 }
 
 #[test]

@@ -224,6 +224,13 @@ impl Peers {
         counts.entry(node.clone()).or_default().clone()
     }
 
+    /// The [disconnections](Self::disconnections) of every node, including the removed ones.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn all_disconnections(&self) -> BTreeMap<NodeName, Disconnections> {
+        self.disconnections.lock().clone()
+    }
+
     /// The longest round-trip time of the open links.
     pub(crate) fn longest_round_trip(&self) -> Duration {
         let known = self.known.lock();

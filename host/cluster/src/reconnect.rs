@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::sync::{Notify, mpsc, watch};
@@ -33,18 +34,35 @@ const FIRST_LINK_GRACE: Duration = Duration::from_secs(5);
 /// Counts how often the link to a node has ended. The count rises before the next link opens.
 /// Clones share the count.
 #[derive(Clone, Debug, Default)]
-pub struct Disconnections(Arc<AtomicU64>);
+pub struct Disconnections(Arc<DisconnectionLog>);
+
+#[derive(Debug, Default)]
+struct DisconnectionLog {
+    count: AtomicU64,
+    last_outage: Mutex<Option<Instant>>,
+}
 
 impl Disconnections {
     /// The current count.
     #[must_use]
     pub fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
+        self.0.count.load(Ordering::Acquire)
+    }
+
+    /// When the node last became unreachable: it was found down, or its link ended while it was up.
+    #[must_use]
+    pub fn last_outage(&self) -> Option<Instant> {
+        *self.0.last_outage.lock()
+    }
+
+    /// Records that the node has become unreachable.
+    pub fn begin_outage(&self) {
+        *self.0.last_outage.lock() = Some(Instant::now());
     }
 
     /// Counts one more disconnection.
     pub fn increment(&self) {
-        self.0.fetch_add(1, Ordering::Relaxed);
+        self.0.count.fetch_add(1, Ordering::Release);
     }
 }
 
@@ -95,8 +113,17 @@ impl Peer {
 
     /// Records the failure detector's verdict. While the peer is down, `link` fails at once.
     pub(super) fn set_verdict(&self, verdict: Verdict) {
-        self.is_down
-            .store(verdict == Verdict::Down, Ordering::Relaxed);
+        let is_down = verdict == Verdict::Down;
+        if !self.is_down.swap(is_down, Ordering::Relaxed) && is_down {
+            self.disconnections.begin_outage();
+        }
+    }
+
+    fn note_disconnection(&self) {
+        if !self.is_down.load(Ordering::Relaxed) {
+            self.disconnections.begin_outage();
+        }
+        self.disconnections.increment();
     }
 
     /// Skips the current backoff.
@@ -113,7 +140,7 @@ impl Peer {
 
     /// Closes the link permanently, after its reconnect loop has stopped.
     pub(super) fn close(&self, why: &str) {
-        self.disconnections.increment();
+        self.note_disconnection();
         self.state.send_replace(State::Broken(why.into()));
     }
 
@@ -204,7 +231,7 @@ impl ReconnectLoop {
                         ended = link.ended() => Some(ended),
                         _ = moved.changed() => None,
                     };
-                    self.peer.disconnections.increment();
+                    self.peer.note_disconnection();
                     let was_steady = since.elapsed() >= STEADY_AFTER;
                     failures = if was_steady { 0 } else { failures };
                     if was_steady && is_broken_off(ended.as_ref()) {

@@ -143,6 +143,13 @@ impl Executor {
         })
     }
 
+    /// Whether [`Self::coordinator_of`] may have changed since the routes had this version.
+    pub(crate) fn may_route_differently(&self, version: u64) -> bool {
+        let links = &self.dispatcher.delivery.outbound;
+        let mut nodes = 0..self.routes().view().nodes().len();
+        self.routes().version() != version || nodes.any(|node| links.is_broken(node))
+    }
+
     /// Whether commands can be sent to the node at this position of the view.
     pub(crate) fn is_reachable(&self, node: usize) -> bool {
         let links = &self.dispatcher.delivery.outbound;

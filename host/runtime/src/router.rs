@@ -46,6 +46,8 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use vnode_ring::{RingSize, View};
 
+use crate::replication::wait::Reroutes;
+
 /// Holds the cluster view used for routing. Also assigns command ids, counts running commands, and
 /// tracks whether the node is draining.
 pub struct Router {
@@ -64,6 +66,7 @@ pub struct Router {
     calls: AtomicUsize,
     file_lanes: vnode_files::Lanes,
     revocations: sessions::Batches,
+    pub(crate) reroutes: Reroutes,
 }
 
 impl Router {
@@ -71,6 +74,7 @@ impl Router {
         Router {
             host_commands: OnceLock::new(),
             results: results::ResultCache::default(),
+            reroutes: Reroutes::default(),
             views: watch::Sender::new(view),
             next_id: AtomicU64::new(first_id),
             draining: AtomicBool::new(false),

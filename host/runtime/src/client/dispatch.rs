@@ -294,12 +294,12 @@ impl Task {
     /// Runs a command through `router::call` and answers it.
     async fn call(&self, command: WithOptions, token: Option<Token>, silent: bool) {
         let command_table = self.command_table();
-        let writes = command_table
-            .spec(command.target)
-            .is_some_and(CommandSpec::writes);
+        let spec = command_table.spec(command.target);
+        let writes = spec.is_some_and(CommandSpec::writes);
         if writes {
             self.note_writes(&command);
         }
+        let routes_version = self.executor.borrow().routes().version();
         let wants_trace = command.traced;
         let form = command_table
             .syntax(command.target)
@@ -335,8 +335,16 @@ impl Task {
         }
         self.stop_timer(*timer);
         if writes {
-            let pipeline = &mut self.connection.state.borrow_mut().pipeline;
-            pipeline.write_answered(reply.error().unwrap_or_default());
+            let mut state = self.connection.state.borrow_mut();
+            let error = reply.error().unwrap_or_default();
+            state.pipeline.write_answered(error);
+            // A coverage command chooses its own replicas, and a blocking command can be sent long
+            // after its writes were noted.
+            if spec.is_some_and(CommandSpec::covers)
+                || self.executor.borrow().may_route_differently(routes_version)
+            {
+                state.writes.assume_rerouted();
+            }
         }
         let silent = silent || self.connection.state.borrow().dead;
         match reply {

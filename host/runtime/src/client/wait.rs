@@ -76,6 +76,7 @@ impl Task {
         let mut writes = std::mem::take(&mut self.connection.state.borrow_mut().writes);
         let mut replicas = 0;
         if !writes.is_empty() {
+            writes.follow_reroutes(&self.runtime);
             let (wanted, timeout) = match timeout_ms {
                 0 => (
                     wanted.min(writes.replicas_max(&self.runtime)),

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 use vnode::replica::is_done;
-use vnode::request::{Entrusted, Entruster, ReplyTo};
+use vnode::request::{Entrusted, Entruster, ReplyTo, Request};
 use vnode::trace::is_error;
 
 use crate::Runtime;
 use crate::connection::Connections;
+use crate::peer::frame;
 use crate::peer::inbound::InboundLinks;
 use crate::peer::outbound::OutboundLinks;
 use crate::replication::quorum::Replicator;
@@ -115,6 +116,29 @@ impl Delivery {
         }
     }
 
+    /// Delivers a peer's reply to a request that this node has sent. `id` is the reply's id.
+    #[inline]
+    pub(super) fn deliver_from_peer(&mut self, mut request: Box<Request>, id: u64, reply: &[u8]) {
+        if frame::is_rerouted(id) {
+            self.record_reroute(&mut request);
+        }
+        self.deliver(request.reply_to, reply);
+    }
+
+    /// Records for `WAIT` that a write is rerouted. If a peer has sent the write, the reply will
+    /// tell that peer.
+    #[cold]
+    pub(super) fn record_reroute(&self, write: &mut Request) {
+        self.runtime.router.reroutes.record(write);
+        let mut to = &mut write.reply_to;
+        while let ReplyTo::Detour(detour) = to {
+            to = &mut detour.to;
+        }
+        if let ReplyTo::Peer { id, .. } = to {
+            *id = frame::rerouted(*id);
+        }
+    }
+
     /// Delivers a reply at once if it is for this executor, and otherwise at the end of the pass.
     #[inline(always)]
     fn deliver_on(&mut self, executor: u16, waiter: Waiter, reply: &[u8]) {
@@ -134,7 +158,7 @@ impl Delivery {
             Waiter::SentOn(link, id) => {
                 // Drop the reply if the forwarded command has already been answered.
                 if let Some(request) = self.outbound.answered(link, id) {
-                    self.deliver(request.reply_to, reply);
+                    self.deliver_from_peer(request, id, reply);
                 }
             }
             Waiter::Flight(id, replica) => self.replicator.on_answer(id, replica, reply),

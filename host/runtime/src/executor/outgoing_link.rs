@@ -127,7 +127,7 @@ fn process_answers(
         match answer? {
             Answer::Reply(id, reply) => {
                 if let Some(request) = link.answered(id) {
-                    dispatcher.delivery.deliver(request.reply_to, reply);
+                    dispatcher.delivery.deliver_from_peer(request, id, reply);
                 }
             }
             Answer::Stale(id, epoch) => {

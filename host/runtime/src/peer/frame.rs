@@ -20,7 +20,8 @@
 //! ```
 //!
 //! The sender chooses the id. Its upper 16 bits carry the sender's number of pending commands, and
-//! whether the answer may be delayed for batching (see [`id`]).
+//! whether the answer may be delayed for batching (see [`id`]). The id of a reply can also say that
+//! the write was [rerouted]; older releases never set that flag, and ignore it.
 //!
 //! An answer is a RESP3 value, or a replica answer in the format of `vnode::replica`. If the
 //! request was traced, the vnode's guest version may come first (`vnode::trace::sign`).
@@ -402,12 +403,15 @@ pub(crate) const PLACES: usize = 1 << 16;
 
 /// Flag in a command id: the answer may be delayed briefly, to be batched with others.
 const PATIENT: u64 = 1 << 63;
+/// Flag in the id of a reply: the node has passed the write on to another replica. In the id of a
+/// command from an older release, this bit is part of the number of pending commands.
+const REROUTED: u64 = 1 << 62;
 
 /// Packs four fields into the id of a forwarded command: its slot in the sender's table, a sequence
 /// number that detects slot reuse, the number of pending commands, and a flag that allows a delayed
 /// reply.
 pub(crate) fn id(place: usize, nth: u32, waiting: usize, patient: bool) -> u64 {
-    let waiting = (waiting as u64).min(0x7fff);
+    let waiting = (waiting as u64).min(0x3fff);
     let patient = if patient { PATIENT } else { 0 };
     patient | (waiting << 48) | (u64::from(nth) << 16) | (place as u64 & 0xffff)
 }
@@ -430,6 +434,16 @@ pub(crate) fn waiting(id: u64) -> usize {
 /// batching.
 pub(crate) fn patiently(id: u64) -> u64 {
     id | PATIENT
+}
+
+/// Returns the id for the reply to a write that this node has passed on to another replica.
+pub(crate) fn rerouted(id: u64) -> u64 {
+    id | REROUTED
+}
+
+/// Whether the id of a reply says that the write was passed on to another replica.
+pub(crate) fn is_rerouted(id: u64) -> bool {
+    id & REROUTED != 0
 }
 
 /// Whether the answer may be delayed briefly, to be batched with others.
@@ -555,14 +569,16 @@ mod tests {
 
     #[test]
     fn command_id_encoding_preserves_the_slot_the_sequence_number_and_the_pending_count() {
-        for (at, nth, count) in [(0, 0, 1), (PLACES - 1, u32::MAX, 5), (7, 9, 32_767)] {
+        for (at, nth, count) in [(0, 0, 1), (PLACES - 1, u32::MAX, 5), (7, 9, 16_383)] {
             for patient in [false, true] {
                 let name = id(at, nth, count, patient);
                 assert_eq!((place(name), waiting(name)), ((at, nth), count));
                 assert_eq!(is_patient(name), patient);
+                assert!(!is_rerouted(name) && is_rerouted(rerouted(name)));
+                assert_eq!(place(rerouted(name)), (at, nth));
             }
         }
-        assert_eq!(waiting(id(1, 1, 70_000, true)), 32_767);
+        assert_eq!(waiting(id(1, 1, 70_000, true)), 16_383);
     }
 
     proptest! {

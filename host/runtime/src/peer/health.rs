@@ -87,7 +87,7 @@ impl PeerHealth {
         writable.copied().or_else(|| view.coordinator(range, n))
     }
 
-    fn is_full(&self, view: &View, holder: &Holder) -> bool {
+    pub(crate) fn is_full(&self, view: &View, holder: &Holder) -> bool {
         if view.is_here(holder) {
             return self.is_read_only();
         }

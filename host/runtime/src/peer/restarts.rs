@@ -5,6 +5,7 @@
 //! [cleared](crate::replication::lineage) it. So this node sees its control link to the old process
 //! close before it gets any answer from the new one.
 
+use tokio::time::Instant;
 use vnode::failure::Failure;
 use vnode_cluster::peers::Disconnections;
 use vnode_ring::NodeName;
@@ -38,6 +39,11 @@ impl RestartWatch {
 
     pub(crate) fn may_have_restarted(&self) -> bool {
         self.disconnections.get() != self.initial
+    }
+
+    /// Whether the node has become unreachable since `time`, which can precede the watch.
+    pub(crate) fn has_outage_since(&self, time: Instant) -> bool {
+        self.disconnections.last_outage() >= Some(time)
     }
 
     /// Fails if the node may have restarted.

@@ -4,16 +4,20 @@
 //! exchange between that vnode and each other owner of the range. After an exchange, the owner has
 //! every row that the vnode had when the exchange began. This holds whichever keys the guest wrote,
 //! and whatever other clients write meanwhile. A node that restarts may have lost the rows, so the
-//! nodes that ran the writes are watched until a `WAIT` has succeeded.
+//! nodes that ran the writes are watched until a `WAIT` has succeeded. If a write may have been
+//! [rerouted](reroutes), every owner is treated as if it had run that write.
 
 mod range;
+mod reroutes;
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use vnode::request::Consistency;
 use vnode::service::Service;
 use vnode_ring::{Holder, NodeName, PartitionId, RingSize, Role, View};
@@ -23,6 +27,8 @@ use crate::replication::anti_entropy::Pair;
 use crate::replication::replicas::To;
 use crate::replication::wait::range::{Origin, RangeWrites};
 use crate::{Runtime, join_all};
+
+pub(crate) use self::reroutes::Reroutes;
 
 /// The number of ranges that `WAIT` synchronizes concurrently.
 const RANGES_AT_ONCE: usize = 32;
@@ -38,6 +44,8 @@ pub(crate) struct WriteSet {
     /// The minimum, over the recorded writes to strong services, of the number of followers that a
     /// write was sent to.
     followers: Option<usize>,
+    /// The writes that were sent up to this time count as rerouted, in every range.
+    all_rerouted: Option<Instant>,
 }
 
 impl WriteSet {
@@ -84,6 +92,32 @@ impl WriteSet {
             _ => Origin::Owner(origin.partition),
         };
         writes.add(origin, copies);
+        writes.note_time(copies < 2, Instant::now);
+    }
+
+    /// Records that any of the writes so far may have run on another replica than the noted one.
+    pub(crate) fn assume_rerouted(&mut self) {
+        self.all_rerouted = Some(Instant::now());
+    }
+
+    /// Accounts for the writes that may have been rerouted since the last call. All writes must
+    /// have been answered.
+    pub(crate) fn follow_reroutes(&mut self, runtime: &Runtime) {
+        let view = runtime.view();
+        self.follow_resize(view.ring().size());
+        let all_rerouted = self.all_rerouted.take();
+        let nodes = LazyCell::new(|| runtime.cluster.peers().all_disconnections());
+        for (range, writes) in self.ranges(runtime, &view) {
+            let reroutes = &runtime.router.reroutes;
+            let rerouted = reroutes.last(range.service.index, range.range);
+            let others = || {
+                nodes.iter().map(|(node, disconnections)| {
+                    let watch = RestartWatch::of(node.clone(), disconnections.clone());
+                    (watch, range.owned(node))
+                })
+            };
+            writes.follow_reroute(rerouted.max(all_rerouted), &range.up, others);
+        }
     }
 
     /// Whether there are no replicas to wait for: the connection has made no replicated write, or
@@ -183,6 +217,8 @@ impl WriteSet {
             earlier.entry(service).or_default().inherit(&writes);
         }
         for (service, writes) in earlier {
+            // The reroutes of the previous ring are recorded under its ranges.
+            self.assume_rerouted();
             for range in size.partitions() {
                 let successor = self.ranges.entry((service, range)).or_default();
                 successor.inherit(&writes);
@@ -208,6 +244,13 @@ impl Replicas<'_> {
         let owners =
             (0..self.service.n()).map(|nth| ring.owner(ring.size().after(self.range, nth)));
         owners.collect::<BTreeSet<_>>().len()
+    }
+
+    /// The replicas of the range that `node` owns.
+    fn owned(&self, node: &NodeName) -> Box<[PartitionId]> {
+        let ring = self.view.ring();
+        let replicas = (0..self.service.n()).map(|nth| ring.size().after(self.range, nth));
+        replicas.filter(|one| ring.owner(*one) == node).collect()
     }
 
     /// Copies the writes to more owners, until `wanted` replicas have them or all owners have been
@@ -239,11 +282,13 @@ impl Replicas<'_> {
         .await;
     }
 
-    /// Copies all of the connection's writes in this range to one owner, and returns that owner.
-    /// Usually one owner ran all the writes, so nothing has to be copied.
+    /// Copies all of the connection's writes in this range to one owner whose disk is not full, and
+    /// returns that owner. Usually one owner ran all the writes, so nothing has to be copied.
     async fn gather(&self, writes: &RangeWrites) -> Option<Holder> {
         let sources = writes.sources(&self.up, self.service.n().into())?;
-        let (first, others) = sources.split_first()?;
+        let has_room = |owner: &&Holder| !self.runtime.peer_health.is_full(self.view, owner);
+        let with_room = sources.iter().chain(&self.up).find(has_room);
+        let first = with_room.or(sources.first())?;
         let target = self.vnode(first)?;
         // Read the fallbacks before the owners. If a fallback hands off its rows in between, they
         // are then still found on an owner.
@@ -253,8 +298,9 @@ impl Replicas<'_> {
                 pair.push_all().await.ok()?;
             }
         }
-        for other in others {
-            self.exchange(target, self.vnode(other)?).await?;
+        for other in sources.iter().filter(|other| *other != first) {
+            let pair = self.pair(self.vnode(other)?, target);
+            pair.push_all().await.ok()?;
         }
         Some(*first)
     }
@@ -265,8 +311,8 @@ impl Replicas<'_> {
         Some(To::Vnode(node, owner.partition, owner.role))
     }
 
-    /// Merges the rows of two replicas in both directions. Either replica may have a write that the
-    /// other lacks, because a write that one vnode cannot accept is rerouted to the next owner.
+    /// Merges the rows of two replicas in both directions. The other replica may have a write that
+    /// the first lacks, because a peer of an older release does not report its reroutes.
     async fn exchange(&self, first: To<'_>, other: To<'_>) -> Option<()> {
         let exchanged = self.pair(first, other).exchange(Duration::ZERO).await;
         exchanged.ok().map(drop)

@@ -41,6 +41,20 @@ impl Dispatcher {
         self.route(request, Source::Here, (may_overtake, None));
     }
 
+    /// Routes a request that has been routed before.
+    fn route_again(&mut self, mut request: Box<Request>) {
+        self.note_reroute(&mut request);
+        self.submit(request);
+    }
+
+    /// If the request is a write, records that it may not run where it was first sent.
+    pub(super) fn note_reroute(&self, request: &mut Request) {
+        let spec = self.routes.spec_of(request);
+        if request.work.is_named() && spec.is_some_and(|spec| spec.writes()) {
+            self.delivery.record_reroute(request);
+        }
+    }
+
     /// Serves a command that another node has forwarded. `epoch` is the epoch of the sender's
     /// cluster map.
     pub(crate) fn serve(&mut self, request: Box<Request>, epoch: u64, witness: Option<u64>) {
@@ -215,7 +229,7 @@ impl Dispatcher {
                 .delivery
                 .inbound
                 .deliver_stale(link, id, self.routes.epoch()),
-            None => self.submit(request),
+            None => self.route_again(request),
         }
     }
 
@@ -273,7 +287,7 @@ impl Dispatcher {
         match self.count_try(request) {
             None => {}
             Some(request) if is_behind => self.defer(request, epoch),
-            Some(request) => self.submit(request),
+            Some(request) => self.route_again(request),
         }
     }
 
@@ -314,7 +328,7 @@ impl Dispatcher {
             request.arrived = Instant::now();
         }
         if recovery == Recovery::Resubmit {
-            return self.submit(request);
+            return self.route_again(request);
         }
         let node = node.to_string();
         let failure = match happened {
@@ -336,7 +350,7 @@ impl Dispatcher {
     /// Reroutes or refuses a request whose partition numbers belong to another ring.
     pub(super) fn renumber(&mut self, request: Box<Request>) {
         match renumber::renumber(&self.routes, request) {
-            Renumbered::Whole(request) => self.submit(request),
+            Renumbered::Whole(request) => self.route_again(request),
             Renumbered::Refused(request) => self.refuse_moving(request),
             Renumbered::Divided(whole, parts) => {
                 let deadline = whole.arrived + whole.consistency.within();
@@ -364,7 +378,7 @@ impl Dispatcher {
             match request.reply_to.sender() {
                 ReplyTo::Peer { .. } => self.serve(request, epoch, None),
                 _ if epoch > self.routes.epoch() => self.deferred.put_back(request, epoch),
-                _ => self.submit(request),
+                _ => self.route_again(request),
             }
         }
     }

@@ -143,6 +143,11 @@ impl Port for Dispatcher {
         self.send_to(holder.node, request, options);
     }
 
+    fn forward(&mut self, holder: &Holder, mut request: Box<Request>) {
+        self.note_reroute(&mut request);
+        self.send(holder, request, &SendOptions::default());
+    }
+
     fn send_after_resize(&mut self, request: Box<Request>) {
         self.renumber(request);
     }

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use vnode::request::Request;
 use vnode_ring::{Holder, PartitionId};
 
-use super::{Port, SendOptions};
+use super::Port;
 
 /// The local replicas that have recently forwarded commands to another replica, by service,
 /// partition and range. Each unanswered forwarded command holds a clone of its replica's `Arc`.
@@ -86,5 +86,5 @@ pub(super) fn forward(port: &mut impl Port, mut request: Box<Request>, holder: &
         return port.time_out(request);
     }
     (request.partition, request.role) = (holder.partition, holder.role);
-    port.send(holder, request, &SendOptions::default());
+    port.forward(holder, request);
 }

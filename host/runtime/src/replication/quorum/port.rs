@@ -97,6 +97,11 @@ pub(crate) trait Port {
     /// Sends a request to a vnode. A request for a local vnode goes to [`Replicator::on_command`].
     fn send(&mut self, holder: &Holder, request: Box<Request>, options: &SendOptions);
 
+    /// Sends a request to `holder`, which runs it in place of the local replica.
+    fn forward(&mut self, holder: &Holder, request: Box<Request>) {
+        self.send(holder, request, &SendOptions::default());
+    }
+
     /// Sends a request that predates a resize to the vnodes that now have its rows.
     fn send_after_resize(&mut self, request: Box<Request>);
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
+use tokio::time::Instant;
 use vnode_ring::{Holder, NodeName, PartitionId};
 
 use crate::peer::restarts::RestartWatch;
@@ -44,6 +45,10 @@ pub(crate) struct RangeWrites {
     coordinators: Vec<Coordinator>,
     /// A node that may have restarted while it had the only copy of a write.
     lost_by: Option<NodeName>,
+    /// When the first write since the last `WAIT` was sent.
+    first_write: Option<Instant>,
+    /// The same for the writes that are acknowledged with only one owner's copy.
+    first_single_copy: Option<Instant>,
 }
 
 impl RangeWrites {
@@ -53,6 +58,47 @@ impl RangeWrites {
         match self.origins.iter_mut().find(|(known, _)| *known == origin) {
             Some((_, least)) => *least = copies.min(*least),
             None => self.origins.push((origin, copies)),
+        }
+    }
+
+    /// Notes when a write is sent. `now` is called only for the first write of each kind.
+    pub(crate) fn note_time(&mut self, is_single_copy: bool, now: impl Fn() -> Instant) {
+        self.first_write.get_or_insert_with(&now);
+        if is_single_copy {
+            self.first_single_copy.get_or_insert_with(now);
+        }
+    }
+
+    /// Treats every owner as the origin of the writes since the last call, if one of them was sent
+    /// before the range's last reroute. `others` yields a new watch of each other node, with that
+    /// node's replicas of the range.
+    pub(crate) fn follow_reroute<I: Iterator<Item = (RestartWatch, Box<[PartitionId]>)>>(
+        &mut self,
+        rerouted: Option<Instant>,
+        up: &[Holder],
+        others: impl FnOnce() -> I,
+    ) {
+        let is_affected = |sent: &Instant| Some(*sent) <= rerouted;
+        let single_copy = self.first_single_copy.take().filter(is_affected);
+        let Some(first) = self.first_write.take().filter(is_affected) else {
+            return;
+        };
+        let copies = if single_copy.is_some() { 1 } else { 2 };
+        for owner in up {
+            self.add(Origin::Owner(owner.partition), copies);
+        }
+        for (watch, owned) in others() {
+            let node = watch.node().clone();
+            // A node that owns no replica may have run the write as a fallback or a former owner.
+            if single_copy.is_some_and(|sent| watch.has_outage_since(sent)) {
+                self.lost_by = Some(node.clone());
+            }
+            if !owned.is_empty() && watch.has_outage_since(first) {
+                self.add(Origin::Restarted(owned.clone()), copies);
+            }
+            if up.iter().any(|owner| owned.contains(&owner.partition)) {
+                self.watch(&node, single_copy.is_some(), || (watch, owned));
+            }
         }
     }
 
@@ -118,6 +164,9 @@ impl RangeWrites {
             self.watch(one.watch.node(), one.has_only_copy, start);
         }
         self.lost_by = self.lost_by.take().or_else(|| earlier.lost_by.clone());
+        let earliest = |one: Option<Instant>, other| one.into_iter().chain(other).min();
+        self.first_write = earliest(self.first_write, earlier.first_write);
+        self.first_single_copy = earliest(self.first_single_copy, earlier.first_single_copy);
     }
 
     /// Records that the replica `owner` has all of the connection's writes to this range.
@@ -268,6 +317,57 @@ mod tests {
             writes.follow_restarts();
             assert_eq!(writes.replicas(&all), 0);
             assert_eq!(writes.lost_by().is_none(), confirmed_before == 3);
+        }
+    }
+
+    /// Runs `events` one second apart, and then begins a `WAIT` on `a` with the owners `up`. The
+    /// events are a write (`1` or `2` copies), a reroute (`r`), and an outage of `b`'s node
+    /// (`d`). Returns whether a write may be lost, and the sources.
+    async fn wait_after(events: &str, up: &[Holder]) -> (bool, Option<Vec<Holder>>) {
+        let [a, b, _] = owners([0, 1, 2]);
+        let (mut writes, link) = (RangeWrites::default(), Disconnections::default());
+        let mut rerouted = None;
+        for event in events.chars() {
+            match event {
+                'r' => rerouted = Some(Instant::now()),
+                'd' => link.begin_outage(),
+                _ => {
+                    writes.add(Origin::Owner(a.partition), if event == '1' { 1 } else { 2 });
+                    writes.note_time(event == '1', Instant::now);
+                }
+            }
+            tokio::time::advance(std::time::Duration::from_secs(1)).await;
+        }
+        let mut resized = RangeWrites::default();
+        resized.inherit(&writes);
+        for writes in [&mut writes, &mut resized] {
+            let watch = RestartWatch::of("n2".parse().unwrap(), link.clone());
+            let others = [(watch, Box::from([b.partition]))];
+            writes.follow_reroute(rerouted, up, || others.into_iter());
+        }
+        assert_eq!(resized.lost_by(), writes.lost_by());
+        (writes.lost_by().is_some(), writes.sources(up, 3))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn any_owner_may_have_run_a_write_that_was_sent_before_a_reroute() {
+        let all @ [a, _, c] = owners([0, 1, 2]);
+        assert_eq!(wait_after("r1", &all).await, (false, Some(vec![a])));
+        assert_eq!(wait_after("1r", &all).await, (false, Some(all.into())));
+        // The second copy may be on `c`.
+        assert_eq!(wait_after("2rd", &[a]).await, (false, None));
+        // The loss of one owner does not block writes that it cannot have had alone.
+        for events in ["2rd", "d1r", "2d1r", "2r1d"] {
+            let expected = (false, Some(vec![a, c]));
+            assert_eq!(wait_after(events, &[a, c]).await, expected, "{events}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_single_copy_may_be_lost_with_any_node_only_if_it_may_have_been_rerouted() {
+        let all = owners([0, 1, 2]);
+        for (events, is_lost) in [("1rd", true), ("1dr", true), ("1d", false), ("r1d", false)] {
+            assert_eq!(wait_after(events, &all).await.0, is_lost, "{events}");
         }
     }
 
