@@ -5,14 +5,14 @@
 /// polling and yielding, and that cost depends on timing.
 const WORK: [&str; 3] = [
     PASS,
-    "vnode_runtime::executor::Executor::receive",
+    "<vnode_runtime::executor::Executor>::receive",
     "tokio::runtime::task::raw::poll",
 ];
 /// The name of a function that only executor threads call.
-const PASS: &str = "vnode_runtime::executor::Executor::pass";
+const PASS: &str = "<vnode_runtime::executor::Executor>::pass";
 /// The function in which another thread runs a procedure. Valgrind makes some procedures too slow
 /// for an executor.
-const PRIVATE_STEP: [&str; 1] = ["vnode::procedure::Execution::step_private"];
+const PRIVATE_STEP: [&str; 1] = ["<vnode::procedure::Execution>::step_private"];
 const ALLOCATORS: [&str; 4] = [
     "mi_malloc",
     "mi_malloc_aligned",
@@ -35,6 +35,15 @@ struct Calls {
     instructions: u64,
 }
 
+/// Shortens `poll::<Task>` to `poll`, so that one name matches all instances of a generic function.
+/// A recursive call (`poll::<Task>'2`) keeps its name, because the outer call includes its cost.
+fn without_type_arguments(name: &str) -> &str {
+    match name.split_once("::<") {
+        Some((function, arguments)) if arguments.ends_with('>') => function,
+        _ => name,
+    }
+}
+
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Profile(Vec<Calls>);
 
@@ -46,7 +55,7 @@ impl Profile {
         let field = |line: &str, nth| line.split(' ').nth(nth).map_or(Ok(0), str::parse);
         while let Some(line) = lines.next() {
             match line.split_once('=') {
-                Some(("cfn", name)) => callee = name,
+                Some(("cfn", name)) => callee = without_type_arguments(name),
                 Some(("calls", counts)) => {
                     let costs = lines
                         .next()
@@ -92,7 +101,8 @@ mod tests {
 
     #[test]
     fn cpu_profile_totals_count_only_executor_threads() {
-        let tasks = "cfn=tokio::runtime::task::raw::poll\ncalls=3 0\n0 700\n";
+        let tasks = "cfn=tokio::runtime::task::raw::poll::<a::B<c::D>>\ncalls=3 0\n0 700\n\
+                     cfn=tokio::runtime::task::raw::poll::<a::B<c::D>>'2\ncalls=1 0\n0 60\n";
         let executor = format!(
             "events: Ir\nfn=drive\n0 55\ncfn={PASS}\ncalls=2 0\n0 1000\n\
              cfn=sched_yield\ncalls=50 0\n0 250\n{tasks}\
