@@ -143,11 +143,14 @@ impl Executor {
         })
     }
 
-    /// Whether [`Self::coordinator_of`] may have changed since the routes had this version.
-    pub(crate) fn may_route_differently(&self, version: u64) -> bool {
+    /// A value that stays the same only as long as [`Self::coordinator_of`] does. It differs even
+    /// if a coordinator has changed and then changed back. Counting the broken links is enough,
+    /// because a link that reconnects increments the version of the routes.
+    pub(crate) fn routing_stamp(&self) -> (u64, usize) {
         let links = &self.dispatcher.delivery.outbound;
-        let mut nodes = 0..self.routes().view().nodes().len();
-        self.routes().version() != version || nodes.any(|node| links.is_broken(node))
+        let nodes = 0..self.routes().view().nodes().len();
+        let broken = nodes.filter(|node| links.is_broken(*node));
+        (self.routes().version(), broken.count())
     }
 
     /// Whether commands can be sent to the node at this position of the view.

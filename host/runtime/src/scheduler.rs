@@ -32,6 +32,7 @@ use vnode::request::Request;
 use vnode_ring::{PartitionId, RingSize};
 
 use self::cell::{VnodeCell, VnodeTable};
+use self::executor::Executor;
 use self::inbox::{Inbox, Message};
 
 /// How often a task checks whether a vnode is back in its cell.
@@ -142,7 +143,8 @@ impl Scheduler {
     /// Reroutes requests that were taken out of a cell's mailbox.
     pub fn send_all(&self, cell: usize, requests: impl IntoIterator<Item = Box<Request>>) {
         for request in requests {
-            self.send(cell, Message::Request(request));
+            let reroute = |executor: &mut Executor| executor.dispatcher().route_again(request);
+            self.send(cell, Message::Inspect(Box::new(reroute)));
         }
     }
 

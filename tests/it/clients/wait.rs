@@ -6,6 +6,7 @@ use tests::resp::{Client, Reply, line};
 use tests::{Cluster, Node, eventually};
 
 use super::{MEMORY, key_on, led_by, send_signal, take_down};
+use crate::effects::couriers;
 
 /// Asserts that `WAIT 2` times out and reports one replica. Retries while the count is zero,
 /// because the replica may be slow to answer or not yet be seen as up.
@@ -14,6 +15,15 @@ fn assert_only_one_replica(client: &mut Client) {
         Some(client.run("WAIT 2 100").int()).filter(|count| *count > 0)
     });
     assert_eq!(count, 1);
+}
+
+/// Asserts that `WAIT` reports that a write may be lost.
+fn assert_may_be_lost(client: &mut Client) {
+    let error = client.run("WAIT 1 0").text();
+    assert!(
+        error.starts_with("TIMEOUT") && error.contains("may be lost"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -80,14 +90,29 @@ fn the_wait_command_reports_a_write_whose_only_known_copy_was_on_a_restarted_nod
     cluster.restart(3);
     cluster.agree();
 
-    let error = single.run("WAIT 1 0").text();
-    assert!(
-        error.starts_with("TIMEOUT") && error.contains("may be lost"),
-        "{error}"
-    );
+    assert_may_be_lost(&mut single);
     assert!(double.run("WAIT 1 0").int() >= 1);
     assert_eq!(single.run(&write), Reply::ok());
     assert!(single.run("WAIT 1 0").int() >= 1);
+}
+
+#[test]
+fn the_wait_command_follows_a_blocking_write_to_a_node_that_came_back_meanwhile() {
+    let mut cluster = couriers(3, &["--consistency", "causal"]);
+    let [mut taker, mut giver] = [(); 2].map(|()| cluster.node(1).client());
+    let key = key_on(&mut taker, "courier", |nodes| nodes == [3, 1, 2]);
+    take_down(&mut cluster, 3);
+    taker.send(&line(&format!("VNODE.WITH W 1 -- TAKE {key} 0")));
+    eventually("the command to block", || {
+        (cluster.node(1).metric("vnode_waiting_commands")? > 0.0).then_some(())
+    });
+    cluster.restart(3);
+    cluster.agree();
+    assert_eq!(giver.call(&["NOTE", &key, "v"]), Reply::ok());
+    assert_eq!(taker.reply().text(), "v;");
+
+    take_down(&mut cluster, 3);
+    assert_may_be_lost(&mut taker);
 }
 
 #[test]

@@ -295,11 +295,11 @@ impl Task {
     async fn call(&self, command: WithOptions, token: Option<Token>, silent: bool) {
         let command_table = self.command_table();
         let spec = command_table.spec(command.target);
-        let writes = spec.is_some_and(CommandSpec::writes);
-        if writes {
+        let mut routing = None;
+        if spec.is_some_and(CommandSpec::writes) {
             self.note_writes(&command);
+            routing = Some(self.executor.borrow().routing_stamp());
         }
-        let routes_version = self.executor.borrow().routes().version();
         let wants_trace = command.traced;
         let form = command_table
             .syntax(command.target)
@@ -334,14 +334,14 @@ impl Task {
             self.reword(reply);
         }
         self.stop_timer(*timer);
-        if writes {
+        if let Some(routing) = routing {
             let mut state = self.connection.state.borrow_mut();
             let error = reply.error().unwrap_or_default();
             state.pipeline.write_answered(error);
             // A coverage command chooses its own replicas, and a blocking command can be sent long
             // after its writes were noted.
             if spec.is_some_and(CommandSpec::covers)
-                || self.executor.borrow().may_route_differently(routes_version)
+                || self.executor.borrow().routing_stamp() != routing
             {
                 state.writes.assume_rerouted();
             }

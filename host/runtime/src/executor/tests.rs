@@ -382,6 +382,24 @@ fn replica_write_to_an_unreachable_node_is_retried_with_a_fresh_timeout() {
 }
 
 #[test]
+fn write_that_is_taken_out_of_a_mailbox_counts_as_rerouted() {
+    let node = TestNode::in_memory();
+    let (request, answer) = node.incr("k");
+    let (service, range) = (request.service, request.range);
+    let rerouted = || node.runtime.router.reroutes.last(service, range);
+    node.inspect(0, |executor| executor.submit(request));
+    answer.blocking_recv().expect("receive the first reply");
+    assert_eq!(rerouted(), None);
+
+    let (request, answer) = node.incr("k");
+    node.runtime.scheduler.send_all(0, [request]);
+    let answer = answer.blocking_recv().expect("receive the second reply");
+    assert_eq!(answer, b":2\r\n");
+    assert!(rerouted().is_some());
+    node.drain();
+}
+
+#[test]
 fn queued_command_that_times_out_is_not_counted_as_a_guest_command_or_trap() {
     let node = TestNode::in_memory();
     let (request, answer) = node.incr("k");

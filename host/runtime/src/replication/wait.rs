@@ -92,7 +92,7 @@ impl WriteSet {
             _ => Origin::Owner(origin.partition),
         };
         writes.add(origin, copies);
-        writes.note_time(copies < 2, Instant::now);
+        writes.note_time(copies < 2);
     }
 
     /// Records that any of the writes so far may have run on another replica than the noted one.
@@ -239,18 +239,22 @@ struct Replicas<'a> {
 }
 
 impl Replicas<'_> {
-    fn owner_nodes(&self) -> usize {
+    /// Each replica of the range with its owner, whether that node is up or not.
+    fn owners(&self) -> impl Iterator<Item = (PartitionId, &NodeName)> {
         let ring = self.view.ring();
-        let owners =
-            (0..self.service.n()).map(|nth| ring.owner(ring.size().after(self.range, nth)));
-        owners.collect::<BTreeSet<_>>().len()
+        let replicas = (0..self.service.n()).map(|nth| ring.size().after(self.range, nth));
+        replicas.map(|partition| (partition, ring.owner(partition)))
+    }
+
+    fn owner_nodes(&self) -> usize {
+        let nodes: BTreeSet<_> = self.owners().map(|(_, node)| node).collect();
+        nodes.len()
     }
 
     /// The replicas of the range that `node` owns.
     fn owned(&self, node: &NodeName) -> Box<[PartitionId]> {
-        let ring = self.view.ring();
-        let replicas = (0..self.service.n()).map(|nth| ring.size().after(self.range, nth));
-        replicas.filter(|one| ring.owner(*one) == node).collect()
+        let owned = self.owners().filter(|(_, owner)| *owner == node);
+        owned.map(|(partition, _)| partition).collect()
     }
 
     /// Copies the writes to more owners, until `wanted` replicas have them or all owners have been

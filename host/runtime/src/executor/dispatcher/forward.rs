@@ -42,7 +42,7 @@ impl Dispatcher {
     }
 
     /// Routes a request that has been routed before.
-    fn route_again(&mut self, mut request: Box<Request>) {
+    pub(crate) fn route_again(&mut self, mut request: Box<Request>) {
         self.note_reroute(&mut request);
         self.submit(request);
     }

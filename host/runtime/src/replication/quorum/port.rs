@@ -98,9 +98,7 @@ pub(crate) trait Port {
     fn send(&mut self, holder: &Holder, request: Box<Request>, options: &SendOptions);
 
     /// Sends a request to `holder`, which runs it in place of the local replica.
-    fn forward(&mut self, holder: &Holder, request: Box<Request>) {
-        self.send(holder, request, &SendOptions::default());
-    }
+    fn forward(&mut self, holder: &Holder, request: Box<Request>);
 
     /// Sends a request that predates a resize to the vnodes that now have its rows.
     fn send_after_resize(&mut self, request: Box<Request>);

@@ -324,6 +324,10 @@ impl Port for TestPort {
         });
     }
 
+    fn forward(&mut self, holder: &Holder, request: Box<Request>) {
+        self.send(holder, request, &SendOptions::default());
+    }
+
     fn send_after_resize(&mut self, request: Box<Request>) {
         self.retried.push(request);
     }

@@ -61,11 +61,11 @@ impl RangeWrites {
         }
     }
 
-    /// Notes when a write is sent. `now` is called only for the first write of each kind.
-    pub(crate) fn note_time(&mut self, is_single_copy: bool, now: impl Fn() -> Instant) {
-        self.first_write.get_or_insert_with(&now);
+    /// Notes that a write is sent now. Only the first write of each kind reads the clock.
+    pub(crate) fn note_time(&mut self, is_single_copy: bool) {
+        self.first_write.get_or_insert_with(Instant::now);
         if is_single_copy {
-            self.first_single_copy.get_or_insert_with(now);
+            self.first_single_copy.get_or_insert_with(Instant::now);
         }
     }
 
@@ -333,7 +333,7 @@ mod tests {
                 'd' => link.begin_outage(),
                 _ => {
                     writes.add(Origin::Owner(a.partition), if event == '1' { 1 } else { 2 });
-                    writes.note_time(event == '1', Instant::now);
+                    writes.note_time(event == '1');
                 }
             }
             tokio::time::advance(std::time::Duration::from_secs(1)).await;

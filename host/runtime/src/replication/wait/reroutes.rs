@@ -22,7 +22,7 @@ impl Reroutes {
         times.insert((write.service, write.range), Instant::now());
     }
 
-    pub(super) fn last(&self, service: u16, range: PartitionId) -> Option<Instant> {
+    pub(crate) fn last(&self, service: u16, range: PartitionId) -> Option<Instant> {
         self.0.lock().get(&(service, range)).copied()
     }
 }
