@@ -5,6 +5,7 @@ mod vectors;
 
 use std::cell::OnceCell;
 use std::path::Path;
+use std::sync::OnceLock;
 
 use serde_json::Value;
 use tests::site::{Response, Site};
@@ -191,10 +192,15 @@ impl<'a> Comparison<'a> {
             &site.with("content-type", "application/json"),
             self.kind.path,
         );
+        // The first error stops all writers, which could otherwise go on for many minutes.
+        let error = OnceLock::new();
         let write = |writer: usize| {
-            for batch in batches.iter().skip(writer).step_by(WRITERS) {
+            let own = batches.iter().skip(writer).step_by(WRITERS);
+            for batch in own.take_while(|_| error.get().is_none()) {
                 let response = client.send(&format!("POST {path}/{writer}"), batch);
-                assert_eq!(response.status, 200, "{response:?}");
+                if response.status != 200 {
+                    error.get_or_init(|| response);
+                }
             }
         };
         let took = time(|| {
@@ -204,6 +210,9 @@ impl<'a> Comparison<'a> {
                 }
             });
         });
+        if let Some(response) = error.get() {
+            panic!("a batch was not stored: {response:?}");
+        }
         let rate = self.count as f64 * 1e3 / took;
         Filled { system, site, rate }
     }
